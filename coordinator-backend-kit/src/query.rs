@@ -265,7 +265,8 @@ impl FromParameter for Duration {
     fn parse(parameter: &Parameter) -> UrlResult<Self> {
         let seconds = u64::parse(parameter).map(Self::from_secs);
         let name = parameter.name;
-        if name.ends_with("_seconds") || name == "connect_timeout" && seconds.is_ok() {
+        let is_libpq_seconds = name == "connect_timeout" && seconds.is_ok();
+        if name.ends_with("_seconds") || is_libpq_seconds {
             return seconds;
         }
         parse_duration(&parameter.value)

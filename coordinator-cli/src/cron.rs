@@ -69,7 +69,7 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
     let changes = changes::Changes::new(options.watch.then_some(&options.file), text);
     let work = async |supervisor: &Supervisor| {
         let supervisor = &supervisor.with_alerts(&options.defaults);
-        runner::run(supervisor, options, (jobs, is_blank), changes).await?;
+        runner::run(supervisor, options, jobs, is_blank, changes).await?;
         Ok(None)
     };
     Box::pin(run_member(target, &options.member, Role::Cron, work)).await

@@ -97,8 +97,8 @@ impl PinTarget {
         match self {
             Self::Member(name) => member.id == *name,
             Self::Label { key, value } => {
-                member.profile.metadata.get(key) == Some(value)
-                    || key == "zone" && member.profile.zone.as_ref() == Some(value)
+                let has_label = member.profile.metadata.get(key) == Some(value);
+                has_label || (key == "zone" && member.profile.zone.as_ref() == Some(value))
             }
         }
     }

@@ -273,7 +273,8 @@ impl Document {
     ) -> Result<(), Mismatch> {
         let same_shards = self.layout == layout && self.routing == routing;
         let is_resizing = resizing::resizing_from(self).is_some();
-        if self.is_item_set() == items && (items || same_shards) && !is_resizing {
+        let is_compatible = if self.is_item_set() { items } else { !items && same_shards };
+        if is_compatible && !is_resizing {
             return Ok(());
         }
         Err(Mismatch {
@@ -329,7 +330,8 @@ impl Document {
             Slot::Free { .. } => true,
             Slot::Owned { token, .. } => past(*token),
             Slot::Revoking { token, since, .. } => {
-                past(*token) && past(*since) && token.get() != 0 && date(*token) < date(*since)
+                let was_granted_first = token.get() != 0 && date(*token) < date(*since);
+                past(*token) && past(*since) && was_granted_first
             }
         }
     }

@@ -197,8 +197,8 @@ impl CachedGroup {
                     && !is_over(self.full_update_at)
             })
             .count();
-        self.records.len() > RELOAD_THRESHOLD && old > self.records.len() / 2
-            || self.records.len() > MAX_RECORDS
+        let is_mostly_old = self.records.len() > RELOAD_THRESHOLD && old > self.records.len() / 2;
+        is_mostly_old || self.records.len() > MAX_RECORDS
     }
 }
 

@@ -109,7 +109,8 @@ fn redact_parameters(location: &str) -> String {
 pub fn end_of_login(rest: &str) -> Option<usize> {
     let head = &rest[..rest.find(['/', '?']).unwrap_or(rest.len())];
     let is_port = |text: &str| {
-        text.ends_with(']') || !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+        let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        text.ends_with(']') || is_number
     };
     match (head.rfind('@'), head.rsplit_once(':')) {
         (Some(end), _) => Some(end),
@@ -192,8 +193,8 @@ fn password_in(text: &str) -> Option<usize> {
     };
     // Node's drivers take TLS options as JSON.
     let is_secret_json = |after: &str| {
-        (after.starts_with("={") || after.starts_with("=%7b"))
-            && (after.contains("pass") || after.contains("key"))
+        let is_json = after.starts_with("={") || after.starts_with("=%7b");
+        is_json && (after.contains("pass") || after.contains("key"))
     };
     lower
         .match_indices('=')

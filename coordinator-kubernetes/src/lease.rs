@@ -84,9 +84,11 @@ impl Writer {
     /// Follows the wall clock, but keeps advancing if that clock is set back.
     fn renew_time(&self, wall: Timestamp, now: Instant) -> Timestamp {
         let mut last = self.last.lock();
-        let advanced = last.0.checked_add(now.saturating_duration_since(last.1));
-        *last = (advanced.unwrap_or(wall).max(wall), now.max(last.1));
-        last.0
+        let (previous, computed_at) = *last;
+        let advanced = previous.checked_add(now.saturating_duration_since(computed_at));
+        let renew_time = advanced.unwrap_or(wall).max(wall);
+        *last = (renew_time, now.max(computed_at));
+        renew_time
     }
 }
 

@@ -62,6 +62,12 @@ pub(crate) struct Address {
     pub(crate) counter: Option<Id>,
 }
 
+/// The rows that a shard's lease refers to.
+pub(crate) struct ShardAddresses {
+    pub(crate) assignment: Address,
+    pub(crate) checkpoint: Address,
+}
+
 impl Address {
     pub(crate) fn new(kind: &'static str, scope: &str, name: &str) -> Self {
         let id = Id::of(&[kind, scope, name]);
@@ -95,16 +101,16 @@ impl Address {
 
     /// Parses the key of a shard's lease, `group/shard/keyspace/number`, into the addresses of its
     /// assignment and its checkpoint. An item's assignment is that of its set (N3).
-    pub(crate) fn of_shard_key(key: &Key) -> Option<(Self, Self)> {
+    pub(crate) fn of_shard_key(key: &Key) -> Option<ShardAddresses> {
         let (group, rest) = key.as_str().split_once('/')?;
         let (keyspace, shard) = rest.strip_prefix("shard/")?.rsplit_once('/')?;
         let group = Group::new(percent_decoded(group)?);
-        let address = Self::checkpoint(&group, &keyspace.into(), Some(shard.parse().ok()?));
+        let checkpoint = Self::checkpoint(&group, &keyspace.into(), Some(shard.parse().ok()?));
         let planned = match keyspace.strip_prefix("$item/").and_then(|rest| rest.split_once('/')) {
             Some((set, _)) => percent_decoded(set)?,
             None => keyspace.to_owned(),
         };
-        Some((Self::assignment(&group, &planned.into()), address))
+        Some(ShardAddresses { assignment: Self::assignment(&group, &planned.into()), checkpoint })
     }
 }
 

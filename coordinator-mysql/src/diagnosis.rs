@@ -57,7 +57,7 @@ pub(crate) async fn relies_on_login_cache(pool: &Arc<Pool>) -> bool {
         let has = |name| status.get(name).map(|value| !value.is_empty());
         // On a Unix socket, the login fails like one with a wrong password.
         let can_use_tls = cfg!(feature = "_tls") && pool.config().options.get_socket().is_none();
-        if has("ssl_version")? || can_use_tls && has("ssl_server_not_after")? {
+        if has("ssl_version")? || (can_use_tls && has("ssl_server_not_after")?) {
             return None;
         }
         let show = Statement::new("SHOW CREATE USER CURRENT_USER()");

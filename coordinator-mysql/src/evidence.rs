@@ -30,13 +30,20 @@ struct State {
     generation: u64,
 }
 
+/// The generation and revision at which a row was read or written.
+#[derive(Clone, Copy)]
+pub(crate) struct RowVersion {
+    pub(crate) generation: u64,
+    pub(crate) revision: u64,
+}
+
 impl Evidence {
     /// Remembers a row for `duration`. Fails if its generation was replaced while the response was
     /// in flight, because the check may have run without this row.
     pub(crate) fn add(
         &self,
         id: Id,
-        (generation, revision): (u64, u64),
+        RowVersion { generation, revision }: RowVersion,
         duration: Duration,
     ) -> StoreResult<()> {
         let mut state = self.0.lock();

@@ -24,12 +24,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::address::Id;
 use crate::error::{Class, ConnectError, StoreResult};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, RowVersion};
 use crate::inspection::{Found, INSPECT, Known, Loss};
 use crate::pool::{Pool, Priority};
 use crate::rivalry::{RENEWAL_INTERVAL, Rivalry, renew_pin};
 use crate::statement::{Row, Statement, micros};
-use crate::successor::Successor;
+use crate::successor::{MaxTtls, Successor};
 use crate::task::Task;
 use crate::{read_only, schema};
 
@@ -171,7 +171,7 @@ impl Identity {
     pub(crate) fn rely_on(
         self: &Arc<Self>,
         id: Id,
-        position: (u64, u64),
+        version: RowVersion,
         duration: Option<Duration>,
     ) -> StoreResult<()> {
         let Some(duration) = duration.filter(|_| !self.pool.config().is_read_only) else {
@@ -181,7 +181,7 @@ impl Identity {
         if self.known().is_lossless {
             self.monitor.keep_running(&self.pool.spawner, || monitor(Arc::downgrade(self)));
         }
-        self.evidence.add(id, position, duration)
+        self.evidence.add(id, version, duration)
     }
 
     fn view(&self, row: &Row) -> StoreResult<Option<View>> {
@@ -370,7 +370,8 @@ impl Identity {
                 return Ok(());
             }
         }
-        if config.is_read_only || !config.migrate && (is_starting || found.is_none()) {
+        let needs_migrate = is_starting || found.is_none();
+        if config.is_read_only || (needs_migrate && !config.migrate) {
             let prefix = config.prefix.clone();
             return Err(StoreError::unavailable(ConnectError::NotInitialized { prefix }));
         }
@@ -387,8 +388,8 @@ impl Identity {
         } else {
             (known.store, known.max_ttl)
         };
-        let mut successor =
-            Successor::new(&found, known, (max_ttl, self.min_quarantine()), Loss::Emptied);
+        let max_ttls = MaxTtls { to_store: max_ttl, configured: self.min_quarantine() };
+        let mut successor = Successor::new(&found, known, max_ttls, Loss::Emptied);
         // I5
         let is_trusted = is_starting && config.trust_empty_store && !found.was_used;
         if is_trusted {
@@ -402,8 +403,11 @@ impl Identity {
 
     /// Returns `false` if the identity row has changed.
     async fn replace(&self, known: Known, found: &Found, loss: Loss) -> StoreResult<bool> {
-        let max_ttl = (found.max_ttl.max(known.max_ttl), self.min_quarantine());
-        let mut successor = Successor::new(found, known, max_ttl, loss);
+        let max_ttls = MaxTtls {
+            to_store: found.max_ttl.max(known.max_ttl),
+            configured: self.min_quarantine(),
+        };
+        let mut successor = Successor::new(found, known, max_ttls, loss);
         successor.is_pinned = self.rivalry.was_displaced_by(found);
         let is_replaced = self.pool.write(successor.update()).await?;
         if is_replaced {

@@ -418,7 +418,8 @@ fn is_behind_fence(found: &Stored<LeaseRecord>) -> bool {
 
 /// Returns whether a held lease's row has gone back in time too soon for cleanup to explain it.
 fn was_lost(seen: &Stored<LeaseRecord>, found: &Stored<LeaseRecord>) -> bool {
+    let has_gone_back = found.revision < seen.revision || found.body.token() < seen.body.token();
     seen.view.generation == found.view.generation
-        && (found.revision < seen.revision || found.body.token() < seen.body.token())
+        && has_gone_back
         && found.view.context.now.since(seen.view.context.now) < LEASE_RETENTION / 2
 }

@@ -95,7 +95,8 @@ pub(crate) async fn page(pool: &Arc<Pool>, after: u64, topics: u64) -> StoreResu
     let mut bytes = 0;
     for row in pool.read(Statement::new(sql).number(after)).await? {
         let id = row.number(0)?;
-        range.get_or_insert((id, id)).1 = id;
+        let (_, last) = range.get_or_insert((id, id));
+        *last = id;
         if row.number(1)? & topics != 0 {
             matches += 1;
             bytes += row.number(2)?;

@@ -11,7 +11,7 @@ use crate::inspection::{Cause, Found, Known, Loss};
 use crate::pool::Pool;
 use crate::rivalry::PIN_TIMEOUT;
 use crate::statement::{Statement, micros};
-use crate::successor::Successor;
+use crate::successor::{MaxTtls, Successor};
 
 /// Adds the quarantine that the next process will start, unless this server only has a copy.
 pub(crate) async fn preview(pool: &Arc<Pool>, mut found: Found) -> StoreResult<Found> {
@@ -21,8 +21,8 @@ pub(crate) async fn preview(pool: &Arc<Pool>, mut found: Found) -> StoreResult<F
         && pool.server().is_writable
         && !(loss == Loss::AnotherServer && is_used_elsewhere(pool).await?)
     {
-        let max_ttl = (found.max_ttl, Duration::ZERO);
-        let next = Successor::new(&found, Known::default(), max_ttl, loss);
+        let max_ttls = MaxTtls { to_store: found.max_ttl, configured: Duration::ZERO };
+        let next = Successor::new(&found, Known::default(), max_ttls, loss);
         left = next.quarantine;
         cause = Cause(next.cause);
     }

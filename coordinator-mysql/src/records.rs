@@ -26,6 +26,7 @@ use crate::address::Address;
 use crate::batcher::Batcher;
 use crate::blockers::{Blockers, FenceRow};
 use crate::error::{Class, StoreResult};
+use crate::evidence::RowVersion;
 use crate::identity::{HEADER, Identity, STEP_TOLERANCE, View};
 use crate::poller::{Poller, Watch};
 use crate::pool::{Pool, Priority, back_off};
@@ -297,8 +298,8 @@ impl Records {
         address: &Address,
         stored: &Stored<B>,
     ) -> StoreResult<()> {
-        let position = (stored.view.generation, stored.revision);
-        self.identity.rely_on(address.id, position, stored.body.relied_on_for(stored.view))
+        let version = RowVersion { generation: stored.view.generation, revision: stored.revision };
+        self.identity.rely_on(address.id, version, stored.body.relied_on_for(stored.view))
     }
 
     /// Queues for the row lock, and makes the previous owner's later transactions fail (F2).

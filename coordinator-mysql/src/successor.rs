@@ -21,13 +21,19 @@ pub(crate) struct Successor<'a> {
     pub(crate) is_pinned: bool,
 }
 
+/// The maximum TTLs that determine the length of a quarantine.
+#[derive(Clone, Copy)]
+pub(crate) struct MaxTtls {
+    pub(crate) to_store: Duration,
+    /// The highest value that this process allows for.
+    pub(crate) configured: Duration,
+}
+
 impl<'a> Successor<'a> {
-    /// `max_ttl` is the value to store, and `configured` is the highest value that this process
-    /// allows for.
     pub(crate) fn new(
         found: &'a Found,
         known: Known,
-        (max_ttl, configured): (Duration, Duration),
+        MaxTtls { to_store: max_ttl, configured }: MaxTtls,
         loss: Loss,
     ) -> Self {
         // The lost value may have been as high as ours (I4).

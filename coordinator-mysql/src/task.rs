@@ -12,7 +12,7 @@ type Setup = Box<dyn Fn(&Handle, &RuntimeShutdown) + Send>;
 /// Spawns tasks on the runtime that connected the backend. A socket belongs to the runtime that
 /// opened it, so a connection opened on a caller's runtime would stall whenever that one is idle.
 pub(crate) struct Spawner {
-    home: Mutex<(Handle, RuntimeShutdown)>,
+    home: Mutex<HomeRuntime>,
     setups: Mutex<Vec<Setup>>,
     pub(crate) closer: Closer,
 }
@@ -20,7 +20,7 @@ pub(crate) struct Spawner {
 impl Spawner {
     pub(crate) fn new() -> Self {
         Self {
-            home: Mutex::new(Self::current()),
+            home: Mutex::new(HomeRuntime::current()),
             setups: Mutex::default(),
             closer: Closer::default(),
         }
@@ -28,7 +28,8 @@ impl Spawner {
 
     /// Spawns a task. Moves to the caller's runtime if the original one has shut down.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-        self.spawn_watched(task).0
+        let (handle, _) = self.spawn_watched(task);
+        handle
     }
 
     /// Like `spawn`, but also returns the shutdown of the runtime that was chosen.
@@ -37,13 +38,13 @@ impl Spawner {
         task: impl Future<Output = ()> + Send + 'static,
     ) -> (JoinHandle<()>, RuntimeShutdown) {
         let mut home = self.home.lock();
-        if home.1.has_begun() {
-            *home = Self::current();
+        if home.shutdown.has_begun() {
+            *home = HomeRuntime::current();
             for setup in &*self.setups.lock() {
-                setup(&home.0, &home.1);
+                setup(&home.handle, &home.shutdown);
             }
         }
-        (home.0.spawn(task), home.1.clone())
+        (home.handle.spawn(task), home.shutdown.clone())
     }
 
     /// Calls `setup` now, and again before the first task is spawned on any later runtime. It runs
@@ -53,12 +54,19 @@ impl Spawner {
         setup: impl Fn(&Handle, &RuntimeShutdown) + Send + 'static,
     ) {
         let home = self.home.lock();
-        setup(&home.0, &home.1);
+        setup(&home.handle, &home.shutdown);
         self.setups.lock().push(Box::new(setup));
     }
+}
 
-    fn current() -> (Handle, RuntimeShutdown) {
-        (Handle::current(), RuntimeShutdown::of_current())
+struct HomeRuntime {
+    handle: Handle,
+    shutdown: RuntimeShutdown,
+}
+
+impl HomeRuntime {
+    fn current() -> Self {
+        Self { handle: Handle::current(), shutdown: RuntimeShutdown::of_current() }
     }
 }
 

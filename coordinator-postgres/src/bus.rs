@@ -61,7 +61,7 @@ impl PostgresBus {
     pub(crate) async fn new(connections: Arc<Connections>) -> Result<Option<Self>, ConnectError> {
         let config = &connections.config;
         let needs_listener = config.spill != Spill::Always;
-        if config.is_read_only || needs_listener && connections.listener().is_none() {
+        if config.is_read_only || (needs_listener && connections.listener().is_none()) {
             return Ok(None);
         }
         if config.spill == Spill::Always {
@@ -149,7 +149,10 @@ impl PostgresBus {
         start: &Start,
     ) -> Result<Box<dyn Feed>, StoreError> {
         let live = match self.connections.listener() {
-            Some(_) => self.open_live_feed(topics).await?.0,
+            Some(_) => {
+                let (live, _) = self.open_live_feed(topics).await?;
+                live
+            }
             // Without a listener, this queue stays empty.
             None => LiveFeed {
                 queue: Arc::new(SubscriberQueue::new(BTreeSet::new())),
@@ -168,7 +171,7 @@ impl PostgresBus {
         let mut notifications = LogFeed::subscribe(&self.connections, topics);
         let first_use = log::first_use_subject();
         notifications.push(self.connections.listen(NotificationKind::Log, first_use));
-        let (live, state, is_used) = self.open_live_feed(topics).await?;
+        let (live, LogStatus { state, is_used }) = self.open_live_feed(topics).await?;
         let log = self.log.clone();
         let queue = live.queue.clone();
         if is_used {
@@ -182,10 +185,7 @@ impl PostgresBus {
     }
 
     /// Opens a live feed. Also returns the current log position and whether the log is in use.
-    async fn open_live_feed(
-        &self,
-        topics: &[Topic],
-    ) -> Result<(LiveFeed, ReadState, bool), StoreError> {
+    async fn open_live_feed(&self, topics: &[Topic]) -> Result<(LiveFeed, LogStatus), StoreError> {
         match self.try_open_live_feed(topics).await {
             // The session had already closed, so retry on the new session.
             Err(error) if error.kind() != ErrorKind::Rejected => {
@@ -198,23 +198,20 @@ impl PostgresBus {
     async fn try_open_live_feed(
         &self,
         topics: &[Topic],
-    ) -> Result<(LiveFeed, ReadState, bool), StoreError> {
+    ) -> Result<(LiveFeed, LogStatus), StoreError> {
         let down = || StoreError::unavailable("the listener connection is down");
         let notifier = &self.connections.notifier;
         lenient_timeout(LISTENER_TIMEOUT, notifier.until_connected()).await.map_err(|_| down())?;
-        let (state, is_used) = self.wait_until_caught_up(topics).await?;
+        let status = self.wait_until_caught_up(topics).await?;
         // The session may have disconnected again since we waited for it.
         let queue = notifier.add_feed(topics.iter().cloned().collect()).ok_or_else(down)?;
         let feed = LiveFeed { queue, connections: self.connections.clone() };
-        Ok((feed, state, is_used))
+        Ok((feed, status))
     }
 
     /// Drains earlier messages, which a new subscriber must not see. One round trip is enough
     /// because the server sends pending notifications before accepting the next statement.
-    async fn wait_until_caught_up(
-        &self,
-        topics: &[Topic],
-    ) -> Result<(ReadState, bool), StoreError> {
+    async fn wait_until_caught_up(&self, topics: &[Topic]) -> Result<LogStatus, StoreError> {
         let session = self.connections.listening_session().await?;
         let statement = self.connections.sql(log::LOG_HEAD);
         let rows = lenient_timeout(LISTENER_TIMEOUT, session.query(&statement, &[]))
@@ -222,7 +219,7 @@ impl PostgresBus {
             .map_err(|_| StoreError::unavailable("the listener connection timed out"))??;
         let row =
             rows.first().ok_or_else(|| StoreError::unavailable("the query returned no rows"))?;
-        Ok((log::state_from_row(topics, row), row.get(0)))
+        Ok(LogStatus { state: log::state_from_row(topics, row), is_used: row.get(0) })
     }
 }
 
@@ -286,6 +283,14 @@ impl ClusterBus for PostgresBus {
             }
         }
     }
+}
+
+/// The status of the log when a live feed was opened.
+struct LogStatus {
+    /// The current log position.
+    state: ReadState,
+    /// Whether any process stores messages in the log.
+    is_used: bool,
 }
 
 /// A subscription to live messages only, excluding the log.

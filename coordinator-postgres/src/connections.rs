@@ -25,7 +25,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::poller::Poller;
 pub(crate) use self::poller::Subject;
 use self::session_factory::{ControlDialer, ListenerDialer, SessionFactory};
-pub(crate) use self::session_factory::{dial_control, options_without_idle_limit};
+pub(crate) use self::session_factory::{DialedControl, dial_control, options_without_idle_limit};
 use crate::config::{Leases, PostgresConfig, Takeover};
 use crate::data_check::DataCheck;
 use crate::error::ConnectError;

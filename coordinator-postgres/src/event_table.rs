@@ -134,9 +134,21 @@ struct State {
     has_warned: bool,
 }
 
+/// The parts of [`State`] whose changes count as activity.
+#[derive(PartialEq, Eq)]
+struct Summary {
+    safe: Option<i64>,
+    is_held_back: bool,
+    is_failing: bool,
+}
+
 impl State {
-    fn summary(&self) -> (Option<i64>, bool, bool) {
-        (self.horizon.safe(), self.horizon.is_held_back(), self.is_failing)
+    fn summary(&self) -> Summary {
+        Summary {
+            safe: self.horizon.safe(),
+            is_held_back: self.horizon.is_held_back(),
+            is_failing: self.is_failing,
+        }
     }
 
     fn interval(&self) -> Duration {

@@ -254,7 +254,8 @@ impl LeaseStore {
             // would be rejected.
             verdict @ (Verdict::Lost | Verdict::Restorable) => {
                 let is_quarantined = self.loss_detector.check(&self.connections).await;
-                let is_restored = (is_quarantined || verdict == Verdict::Restorable)
+                let may_restore = is_quarantined || verdict == Verdict::Restorable;
+                let is_restored = may_restore
                     && self.call_with_grant(RESTORE, claim, token).await?.read::<bool>(0)?
                     && self.raise_fence(claim, token).await?;
                 Ok(if is_restored { renewed } else { lost })

@@ -22,7 +22,7 @@ use tracing::debug;
 use uuid::Uuid;
 
 use crate::connections::Connections;
-use crate::liveness_reports::LivenessProof;
+use crate::liveness_reports::{LivenessProof, ReportOutcome};
 use crate::session::Session;
 use crate::store_error::StoreError;
 
@@ -183,7 +183,7 @@ async fn update_proof(connections: &Connections) -> Result<(), StoreError> {
     };
     let reported = std::mem::take(&mut reports.state.lock().unreported);
     match reports.report(&proof.sessions[0], Some(proof.lock)).await {
-        Ok((run, was_dead)) => {
+        Ok(ReportOutcome { run, was_dead }) => {
             if was_dead {
                 reports.notify_holders();
             }

@@ -82,6 +82,14 @@ impl LivenessProof {
     }
 }
 
+/// The store's response to a report.
+pub(crate) struct ReportOutcome {
+    /// The server run in which the report is valid (I3).
+    pub(crate) run: String,
+    /// Whether the store had marked this process as dead.
+    pub(crate) was_dead: bool,
+}
+
 impl LivenessReports {
     pub(crate) fn new(config: &PostgresConfig, schema: &Schema) -> Self {
         Self {
@@ -112,8 +120,8 @@ impl LivenessReports {
             // session is used.
             self.sessions_lost(proof.lock);
         }
-        let (_, was_dead) = self.report(session, None).await?;
-        if was_dead {
+        let outcome = self.report(session, None).await?;
+        if outcome.was_dead {
             // The server saw both sessions close, even if we haven't noticed yet.
             self.sessions_lost(proof.lock);
         }
@@ -157,21 +165,20 @@ impl LivenessReports {
         self.session_losses.send_modify(|count| *count += 1);
     }
 
-    /// Sends a report. Returns the server run in which it is valid (I3), and whether the store had
-    /// marked this process as dead.
+    /// Sends a report.
     pub(crate) async fn report(
         &self,
         session: &Session,
         proof: Option<i64>,
-    ) -> Result<(String, bool), StoreError> {
+    ) -> Result<ReportOutcome, StoreError> {
         let (instances, version) = self.next_report(proof).ok_or_else(|| session.closed_error())?;
         let silence = milliseconds(self.tolerated_silence);
         let parameters: [&dyn Param; _] =
             [&instances, &self.backend, &version, &proof, &silence, &self.fast_death];
         let rows = session.query(&self.statement, &parameters).await?;
         match rows.first() {
-            Some(row) => Ok((row.read(0)?, row.read(1)?)),
-            None => Ok((String::new(), false)),
+            Some(row) => Ok(ReportOutcome { run: row.read(0)?, was_dead: row.read(1)? }),
+            None => Ok(ReportOutcome { run: String::new(), was_dead: false }),
         }
     }
 

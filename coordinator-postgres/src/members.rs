@@ -191,22 +191,23 @@ impl MemberRequests for Members {
         let profile = FlatProfile::of(&join.profile);
         let floor = join.floor.map(i64::from);
         let since = KnownVersions::new(self.connections.known_members.since(&join.group));
-        let own: [&dyn Param; _] = [
-            &group_id(&join.group),
-            &join.group.as_str(),
-            &member_id(&join.id),
-            &join.id.as_str(),
-            &Uuid::from_bytes(join.instance.to_bytes()),
-            &join.fixed,
-            &microseconds(join.ttl),
-            &floor,
-            &profile.metadata,
-            &profile.zone,
-            &profile.weight,
-            &profile.keyspaces,
-            &profile.format,
+        let request: [&dyn Param; _] = [
+            &group_id(&join.group),                      // $1
+            &join.group.as_str(),                        // $2
+            &member_id(&join.id),                        // $3
+            &join.id.as_str(),                           // $4
+            &Uuid::from_bytes(join.instance.to_bytes()), // $5
+            &join.fixed,                                 // $6
+            &microseconds(join.ttl),                     // $7
+            &floor,                                      // $8
+            &profile.metadata,                           // $9
+            &profile.zone,                               // $10
+            &profile.weight,                             // $11
+            &profile.keyspaces,                          // $12
+            &profile.format,                             // $13
         ];
-        let parameters = [&own[..], &since.parameters()].concat();
+        // The cached identity and versions are $14 to $16.
+        let parameters = [&request[..], &since.parameters()].concat();
         let rows = self.connections.call_write(JOIN, &parameters, Plan::Fresh).await?;
         let response = MembersResponse::read(&rows)?;
         if let (Some(row), Some(changes)) = (rows.first(), &response.changes)
@@ -245,39 +246,42 @@ impl MemberRequests for Members {
         }
     }
 
+    /// Renews the member. The same statement returns the group's changes if the caller's versions
+    /// are out of date.
     async fn heartbeat(&self, beat: &Heartbeat) -> Result<HeartbeatOutcome, StoreError> {
         let profile = beat.profile.as_ref().map(FlatProfile::of);
         let has_profile = profile.is_some();
         let profile = profile.unwrap_or_default();
         let report = FlatReport::of(&beat.report);
-        let number = i64::try_from(beat.beat).unwrap_or(i64::MAX);
+        let beat_number = i64::try_from(beat.beat).unwrap_or(i64::MAX);
         let key = MemberKey::new(&beat.group, &beat.id, beat.incarnation);
         if let Some(instance) = self.instances.lock().get(&key) {
             self.liveness.cover(*instance);
         }
-        let direct = self.liveness.proven_server_run(beat.ttl);
+        let server_run = self.liveness.proven_server_run(beat.ttl);
         let since = KnownVersions::new(self.connections.known_members.since(&beat.group));
-        let own: [&dyn Param; _] = [
-            &key.group,
-            &key.member,
-            &key.incarnation,
-            &number,
-            &microseconds(beat.ttl),
-            &i64::from(beat.known.members),
-            &i64::from(beat.known.reports),
-            &beat.wants_reports,
-            &direct,
-            &has_profile,
-            &profile.metadata,
-            &profile.zone,
-            &profile.weight,
-            &profile.keyspaces,
-            &profile.format,
-            &report.keyspaces,
-            &report.seen,
-            &report.draining,
+        let request: [&dyn Param; _] = [
+            &key.group,                     // $1
+            &key.member,                    // $2
+            &key.incarnation,               // $3
+            &beat_number,                   // $4
+            &microseconds(beat.ttl),        // $5
+            &i64::from(beat.known.members), // $6
+            &i64::from(beat.known.reports), // $7
+            &beat.wants_reports,            // $8
+            &server_run,                    // $9
+            &has_profile,                   // $10
+            &profile.metadata,              // $11
+            &profile.zone,                  // $12
+            &profile.weight,                // $13
+            &profile.keyspaces,             // $14
+            &profile.format,                // $15
+            &report.keyspaces,              // $16
+            &report.seen,                   // $17
+            &report.draining,               // $18
         ];
-        let parameters = [&own[..], &since.parameters()].concat();
+        // The cached identity and versions are $19 to $21.
+        let parameters = [&request[..], &since.parameters()].concat();
         let rows = self.connections.call_write(HEARTBEAT, &parameters, Plan::Cached).await?;
         let response = MembersResponse::read(&rows)?;
 

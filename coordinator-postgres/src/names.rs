@@ -16,10 +16,12 @@ pub(crate) struct Schema(String);
 
 impl Schema {
     pub(crate) fn new(name: &str) -> Result<Self, ConnectError> {
-        let chars = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
+        let has_valid_chars =
+            name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
         let has_valid_start = name.bytes().next().is_some_and(|byte| !byte.is_ascii_digit());
         let fits = (1..=MAX_SCHEMA_BYTES).contains(&name.len());
-        if chars && has_valid_start && fits && !name.starts_with("pg_") {
+        let is_reserved = name.starts_with("pg_");
+        if has_valid_chars && has_valid_start && fits && !is_reserved {
             Ok(Self(name.to_owned()))
         } else {
             Err(ConnectError::BadSchema { schema: quoted_parameter(name) })

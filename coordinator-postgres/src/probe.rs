@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use tokio_postgres::SimpleQueryMessage;
 
 use crate::config::PostgresConfig;
-use crate::connections::{dial_control, looks_direct, resolve};
+use crate::connections::{DialedControl, dial_control, looks_direct, resolve};
 use crate::error::ConnectError;
 use crate::liveness_reports::LivenessReports;
 use crate::names::Schema;
@@ -72,7 +72,7 @@ impl Probe {
         target: Target,
     ) -> Precompiled<'static, Result<Self, ConnectError>> {
         Precompiled::new(async move {
-            let (session, options_refused) = dial_control(&target, &config).await?;
+            let DialedControl { session, options_refused } = dial_control(&target, &config).await?;
             Ok(Self { config, schema, target, session, options_refused })
         })
     }

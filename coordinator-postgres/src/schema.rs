@@ -142,7 +142,8 @@ pub(crate) async fn prepare(
     let recorded = recorded_version(client, schema).await?;
     let found = version_or_inferred(client, schema, recorded).await?;
     // Once our own tables are there, only the name shows that the schema is shared.
-    let is_shared = schema.as_str() == "public" || found == 0 && has_tables(client, schema).await?;
+    let is_shared =
+        schema.as_str() == "public" || (found == 0 && has_tables(client, schema).await?);
     if is_shared && !config.is_inspector {
         warn!(
             "Coordinator keeps its tables in `{}`, which looks like your application's schema, so \

@@ -5,6 +5,7 @@ mod activity;
 mod backend_pid;
 mod client;
 mod dial_error;
+mod id;
 mod login;
 mod orphans;
 mod passwords;
@@ -39,14 +40,15 @@ pub(crate) use client::{Client, Label};
 pub(crate) use silence::SILENT;
 pub(crate) use socket::SocketAddrs;
 pub(crate) use startup::SessionOptions;
-pub(crate) use target::Target;
+pub(crate) use target::{CurrentHost, Target};
 #[cfg(any(test, fuzzing))]
 pub(crate) use url::ConnectionParams;
 pub use url::split_parameters;
 
 use crate::query::{Param, typed};
 use crate::store_error::{StoreError, classify, is_from_standby};
-use orphans::{Orphans, SessionId};
+use id::SessionId;
+use orphans::Orphans;
 use socket::SocketHandle;
 
 /// A callback that handles notifications. It runs on the session's own task and must not block.

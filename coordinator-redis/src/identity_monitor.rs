@@ -35,8 +35,8 @@ pub(crate) async fn run(
 ) {
     let mut monitor = Monitor { reconnected_at: None, polled_for_raise_at: Instant::now() };
     while let Some(connections) = weak.upgrade() {
-        let (due, is_polling) = monitor.due(&connections);
-        let checks = due.into_iter().map(|key| check(&connections, key));
+        let DueChecks { keys, is_polling } = monitor.due(&connections);
+        let checks = keys.into_iter().map(|key| check(&connections, key));
         join_all(checks).await;
         drop(connections);
         tokio::select! {
@@ -63,24 +63,30 @@ struct Monitor {
     polled_for_raise_at: Instant,
 }
 
+struct DueChecks {
+    /// The identity keys to check now.
+    keys: Vec<Bytes>,
+    /// Whether more checks may become due.
+    is_polling: bool,
+}
+
 impl Monitor {
-    /// Returns the identity keys to check now, and whether more checks may become due.
-    fn due(&mut self, connections: &Connections) -> (Vec<Bytes>, bool) {
+    fn due(&mut self, connections: &Connections) -> DueChecks {
         let identity = &connections.identity_check;
-        let mut due = Vec::new();
+        let mut keys = Vec::new();
         let mut is_polling = identity.max_ttl() < identity.configured_max_ttl();
         if is_polling && self.polled_for_raise_at.elapsed() >= RAISE_INTERVAL {
             self.polled_for_raise_at = Instant::now();
-            due.push(connections.names.own_tag().identity());
+            keys.push(connections.names.own_tag().identity());
         }
         for used in identity.in_use() {
             let is_stale = Some(used.checked_at) < self.reconnected_at;
             is_polling |= is_stale || used.is_lossless;
             if is_stale || (used.is_lossless && used.checked_at.elapsed() >= LOSSLESS_INTERVAL) {
-                due.push(used.key);
+                keys.push(used.key);
             }
         }
-        (due, is_polling)
+        DueChecks { keys, is_polling }
     }
 }
 

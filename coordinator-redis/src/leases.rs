@@ -39,11 +39,14 @@ static SWEEP: Script = script!(ChecksIdentity, "lease_sweep");
 /// Leases checked per sweep script. One batch blocks the server for about a millisecond.
 const SWEEP_BATCH: u64 = 100;
 
-/// A lease's Redis keys, in the order the scripts expect.
+/// A lease's Redis keys.
 #[derive(Clone)]
 struct LeaseKeys {
     tag: Tag,
-    keys: Vec<Bytes>,
+    lease: Bytes,
+    line: Bytes,
+    waiters: Bytes,
+    index: Bytes,
 }
 
 impl LeaseKeys {
@@ -52,17 +55,22 @@ impl LeaseKeys {
     }
 
     fn in_tag(tag: Tag, key: &Key) -> Self {
-        let keys = vec![
-            lease_key(&tag, key),
-            tag.key("line", key.as_str()),
-            tag.key("waiters", key.as_str()),
-            index_key(&tag),
-        ];
-        Self { tag, keys }
+        Self {
+            lease: lease_key(&tag, key),
+            line: tag.key("line", key.as_str()),
+            waiters: tag.key("waiters", key.as_str()),
+            index: index_key(&tag),
+            tag,
+        }
     }
 
-    fn without_index(&self) -> &[Bytes] {
-        &self.keys[..3]
+    /// Returns all the keys, in the order the scripts expect.
+    fn all(&self) -> [Bytes; 4] {
+        [self.lease.clone(), self.line.clone(), self.waiters.clone(), self.index.clone()]
+    }
+
+    fn without_index(&self) -> Vec<Bytes> {
+        vec![self.lease.clone(), self.line.clone(), self.waiters.clone()]
     }
 
     async fn run(
@@ -71,7 +79,7 @@ impl LeaseKeys {
         script: &'static Script,
         args: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
-        connections.run(script, &self.tag, &self.keys, args).await
+        connections.run(script, &self.tag, &self.all(), args).await
     }
 }
 
@@ -104,7 +112,8 @@ pub(crate) fn group_of(key: &Key) -> String {
 
 /// Returns a key's group, still escaped.
 fn scope_of(key: &Key) -> &str {
-    key.as_str().split_once('/').unwrap_or_default().0
+    let (scope, _) = key.as_str().split_once('/').unwrap_or_default();
+    scope
 }
 
 impl Requests {
@@ -188,7 +197,8 @@ impl LeaseRequests for Requests {
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, StoreError> {
-        Ok(self.renew_with_identity(claim, token).await?.0)
+        let (renewal, _) = self.renew_with_identity(claim, token).await?;
+        Ok(renewal)
     }
 
     async fn renew_with_identity(

@@ -100,11 +100,10 @@ impl Probe {
             self.names.own_tag()
         };
         let identity = IdentityCheck::new(&self.config, self.settings.lag());
-        let (status, _) =
-            store_status::preview(&self.client, &identity, &tag, MaxTtlStatus::Starting)
-                .await
-                .map_err(|error| self.unusable(error))?;
-        Ok(status)
+        let preview = store_status::preview(&self.client, &identity, &tag, MaxTtlStatus::Starting)
+            .await
+            .map_err(|error| self.unusable(error))?;
+        Ok(preview.status)
     }
 
     /// Fails if the group's server rejects writes. Uses `SET XX` on a missing key, so nothing is

@@ -36,17 +36,23 @@ pub(crate) async fn check(
     parse(&reply)
 }
 
-/// Returns what [`check`] would return, without writing anything. Also returns whether the
-/// quarantine has yet to start.
+/// The result of a dry run of [`check`].
+pub(crate) struct Preview {
+    pub(crate) status: StoreStatus,
+    /// Whether the quarantine has yet to start.
+    pub(crate) is_pending: bool,
+}
+
+/// Returns what [`check`] would return, without writing anything.
 pub(crate) async fn preview(
     client: &StoreClient,
     identity: &IdentityCheck,
     tag: &Tag,
     status: MaxTtlStatus,
-) -> Result<(StoreStatus, bool), StoreError> {
+) -> Result<Preview, StoreError> {
     let args = identity.args(&tag.identity(), status).into();
     let reply = client.eval(&PREVIEW, vec![tag.identity()], args).await?;
-    Ok((parse(&reply)?, part(reply.value.list()?, 2)?.number()? == 1))
+    Ok(Preview { status: parse(&reply)?, is_pending: part(reply.value.list()?, 2)?.number()? == 1 })
 }
 
 fn parse(reply: &ScriptReply) -> Result<StoreStatus, StoreError> {
@@ -74,7 +80,7 @@ pub(crate) async fn read(connections: &Connections) -> Result<StoreStatus, Store
     let listed = client.command(list).await?;
     let tags: Vec<_> = listed.texts()?.into_iter().map(Tag::parse).collect();
     let previews = tags.iter().map(|tag| preview(client, identity, tag, identity.max_ttl_status()));
-    for (group, is_pending) in try_join_all(previews).await? {
+    for Preview { status: group, is_pending } in try_join_all(previews).await? {
         let left = |status: &StoreStatus| {
             status.quarantine.as_ref().map(|quarantine| quarantine.ends_within)
         };

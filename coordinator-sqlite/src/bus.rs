@@ -36,8 +36,8 @@ impl ClusterBus for Database {
             let now = signed(transaction.message_clock.seconds())?;
             for frame in frames {
                 let topic = frame.topic.name();
-                let row =
-                    (signed(transaction.next_revision(topic))?, now, topic, &*frame.to_bytes());
+                let revision = signed(transaction.next_revision(topic))?;
+                let row = (revision, now, topic, &*frame.to_bytes());
                 transaction.prepare("INSERT INTO message VALUES (?, ?, ?, ?)")?.execute(row)?;
             }
             Ok(())
@@ -87,31 +87,39 @@ async fn follow(
     let mut is_connected = true;
     loop {
         let topics = topics.clone();
-        let read = database.run(move |transaction| read(transaction, &topics, after)).await;
+        let read = database.run(move |transaction| read_page(transaction, &topics, after)).await;
         if read.is_ok() != is_connected {
             is_connected = read.is_ok();
             let event = if is_connected { FeedEvent::Connected } else { FeedEvent::Disconnected };
             feed.send(vec![event]).await.ok()?;
         }
-        let Ok((events, last, is_caught_up)) = read else {
+        let Ok(page) = read else {
             tokio::time::sleep(RETRY_AFTER).await;
             continue;
         };
-        after = last;
-        feed.send(events).await.ok()?;
-        if is_caught_up {
+        after = page.resume_after;
+        feed.send(page.events).await.ok()?;
+        if page.is_caught_up {
             // Poll occasionally in case the pipe was deleted.
             tokio::time::timeout(RETRY_AFTER * 25, waiter.notified()).await.ok();
         }
     }
 }
 
-/// Returns the next frames, the revision to resume from, and whether the feed has caught up.
-fn read(
+/// The result of one read of the message table.
+struct Page {
+    events: Vec<FeedEvent>,
+    /// The revision that the next read starts after.
+    resume_after: u64,
+    is_caught_up: bool,
+}
+
+/// Reads the frames newer than `after`, and stops once it has scanned `READ_BYTES`.
+fn read_page(
     transaction: &Transaction<'_>,
     topics: &BTreeSet<String>,
     after: u64,
-) -> rusqlite::Result<(Vec<FeedEvent>, u64, bool)> {
+) -> rusqlite::Result<Page> {
     let sql = "SELECT revision, topic, frame FROM message WHERE revision > ? ORDER BY revision";
     let mut select = transaction.prepare(sql)?;
     let mut rows = select.query([signed(after)?])?;
@@ -131,10 +139,10 @@ fn read(
         }
         bytes += frame.len();
         if bytes >= READ_BYTES {
-            return Ok((events, unsigned(row, 0)?, false));
+            return Ok(Page { events, resume_after: unsigned(row, 0)?, is_caught_up: false });
         }
     }
-    Ok((events, transaction.revision, true))
+    Ok(Page { events, resume_after: transaction.revision, is_caught_up: true })
 }
 
 struct SqliteFeed {

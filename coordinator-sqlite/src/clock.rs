@@ -56,8 +56,15 @@ pub(crate) fn wall_micros() -> u64 {
 /// that time from the run folder.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MessageClock {
-    /// The boot ID and the wall-clock time at which the system booted.
-    anchor: Option<(u64, u64)>,
+    anchor: Option<Anchor>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Anchor {
+    /// The boot ID.
+    boot: u64,
+    /// The wall-clock time at which the system booted.
+    booted_at: u64,
 }
 
 impl MessageClock {
@@ -67,23 +74,26 @@ impl MessageClock {
     /// Resumes the `stored` clock if it is from this boot. Otherwise, starts from the wall clock.
     pub(crate) fn resume(stored: &str) -> Self {
         let mut numbers = stored.split_whitespace().flat_map(str::parse);
-        let stored = numbers.next().zip(numbers.next());
-        let anchor = now().1.map(|Uptime { boot, elapsed }| {
-            let booted = (wall_micros() / 1_000_000).saturating_sub(elapsed.as_secs());
-            stored.filter(|(stored_boot, _)| *stored_boot == boot).unwrap_or((boot, booted))
+        let stored =
+            numbers.next().zip(numbers.next()).map(|(boot, booted_at)| Anchor { boot, booted_at });
+        let (_, uptime) = now();
+        let anchor = uptime.map(|Uptime { boot, elapsed }| {
+            let booted_at = (wall_micros() / 1_000_000).saturating_sub(elapsed.as_secs());
+            stored.filter(|stored| stored.boot == boot).unwrap_or(Anchor { boot, booted_at })
         });
         Self { anchor }
     }
 
     pub(crate) fn stored(self) -> Option<String> {
-        let (boot, booted) = self.anchor?;
-        Some(format!("{boot} {booted}\n"))
+        let Anchor { boot, booted_at } = self.anchor?;
+        Some(format!("{boot} {booted_at}\n"))
     }
 
     pub(crate) fn seconds(self) -> u64 {
-        match self.anchor.zip(now().1) {
-            Some(((boot, booted), uptime)) if boot == uptime.boot => {
-                booted.saturating_add(uptime.elapsed.as_secs())
+        let (_, uptime) = now();
+        match self.anchor.zip(uptime) {
+            Some((anchor, uptime)) if anchor.boot == uptime.boot => {
+                anchor.booted_at.saturating_add(uptime.elapsed.as_secs())
             }
             Some(_) | None => wall_micros() / 1_000_000,
         }

@@ -90,7 +90,7 @@ impl SqliteConfig {
         let has_authority = rest.starts_with("//");
         let rest = rest.strip_prefix("//").unwrap_or(rest);
         let has_inner_login = rest.split_once("://").is_some_and(|(_, inner)| has_password(inner));
-        if has_inner_login || has_authority && has_password(rest) {
+        if has_inner_login || (has_authority && has_password(rest)) {
             return Err(BadUrl(
                 "a SQLite URL has no user or password; use a file path, such as `sqlite:fleet.db`",
             ));

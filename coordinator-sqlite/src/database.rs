@@ -232,7 +232,7 @@ impl Worker {
             stale => {
                 drop(stale);
                 create_database(&self.path)?;
-                schema::open(&self.path, mark.0 != 0 || self.last.is_some())?
+                schema::open(&self.path, mark.generation != 0 || self.last.is_some())?
             }
         };
         // Drop the page cache. SQLite validates the cache with a change counter, which can repeat
@@ -268,14 +268,14 @@ impl Worker {
         if !transaction.changed.is_empty() {
             folder.notifier.notify(&transaction.changed)?;
         }
-        let mark = (transaction.generation, transaction.revision);
+        let mark = transaction.mark();
         let may_shrink = is_cleaned || transaction.has_freed_space;
         transaction.commit()?;
 
         folder.set_mark(mark)?;
         folder.has_displaced_users = false;
-        publish_revision(&folder.users, mark.1);
-        if self.last.replace(mark).is_none_or(|last| last.0 != mark.0) {
+        publish_revision(&folder.users, mark.revision);
+        if self.last.replace(mark).is_none_or(|last| last.generation != mark.generation) {
             self.waiters.lock().notify_all();
         }
         if may_shrink {
@@ -305,7 +305,7 @@ impl Worker {
         for statements in batch {
             statements(&mut transaction)?;
         }
-        self.last = Some((transaction.generation, transaction.revision));
+        self.last = Some(transaction.mark());
         drop(transaction);
         if is_file && schema::is_wal(&connection) == Ok(false) {
             self.connection = Some((connection, id));
@@ -326,16 +326,16 @@ impl Worker {
         &self,
         transaction: &mut Transaction<'_>,
         folder: &RunFolder,
-        (generation, revision): Mark,
+        Mark { generation, revision }: Mark,
     ) -> Result<(), BoxError> {
         // The run folder's record of the last commit may have been restored along with the
         // database.
-        let revision = self.last.map_or(revision, |ours| revision.max(ours.1));
+        let revision = self.last.map_or(revision, |ours| revision.max(ours.revision));
         let revision = highest_revision(&folder.users, revision);
         // The run folder was deleted too, and a new process wrongly assumed it was the only user.
         let is_overlooked = transaction.began_unused
-            && self.last.is_some_and(|ours| ours.0 != transaction.generation);
-        let is_replaced = transaction.is_replaced((generation, revision));
+            && self.last.is_some_and(|ours| ours.generation != transaction.generation);
+        let is_replaced = transaction.is_replaced(Mark { generation, revision });
         if !(is_replaced || is_overlooked || folder.has_displaced_users) {
             return Ok(());
         }

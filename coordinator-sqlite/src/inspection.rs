@@ -34,7 +34,7 @@ impl FolderView {
 
     /// Returns whether Coordinator has committed to a database at this path.
     pub(crate) fn has_commits(&self) -> bool {
-        matches!(self, Self::Locked { mark, .. } if mark.0 != 0)
+        matches!(self, Self::Locked { mark, .. } if mark.generation != 0)
     }
 
     /// Makes the transaction show the generation that the next process will begin, if the file was
@@ -48,8 +48,9 @@ impl FolderView {
         let (is_replaced, has_users) = match self {
             Self::Locked { mark, .. } => {
                 let users = File::open(&users).ok();
-                let seen = users.as_ref().map(|users| highest_revision(users, mark.1));
-                let is_replaced = transaction.is_replaced((mark.0, seen.unwrap_or(mark.1)));
+                let seen = users.as_ref().map(|users| highest_revision(users, mark.revision));
+                let revision = seen.unwrap_or(mark.revision);
+                let is_replaced = transaction.is_replaced(Mark { revision, ..*mark });
                 if is_replaced {
                     reject_hard_links(database)?;
                 }

@@ -18,7 +18,11 @@ use crate::presence::Presence;
 use crate::schema::{FOREIGN, is_foreign};
 
 /// The generation and the revision of the last commit.
-pub(crate) type Mark = (u64, u64);
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Mark {
+    pub(crate) generation: u64,
+    pub(crate) revision: u64,
+}
 
 const LOCK_COPY: Option<&str> = if cfg!(windows) { Some("last_user") } else { None };
 
@@ -128,7 +132,7 @@ impl RunFolder {
     }
 
     /// Overwrites the mark in place. Its length is fixed, so this works on a full disk.
-    pub(crate) fn set_mark(&self, (generation, revision): Mark) -> io::Result<()> {
+    pub(crate) fn set_mark(&self, Mark { generation, revision }: Mark) -> io::Result<()> {
         let process = std::process::id();
         let text = format!("{generation:20} {revision:20} {process:10}\n");
         for mut file in iter::once(&self.lock).chain(&self.lock_copy) {
@@ -163,7 +167,8 @@ pub(crate) fn read_mark(mut lock: &File) -> io::Result<Mark> {
     let length = lock.read(&mut text)?;
     let text = String::from_utf8_lossy(&text[..length]);
     let mut numbers = text.split_whitespace().flat_map(str::parse);
-    Ok(numbers.next().zip(numbers.next()).unwrap_or_default())
+    let (generation, revision) = numbers.next().zip(numbers.next()).unwrap_or_default();
+    Ok(Mark { generation, revision })
 }
 
 pub(crate) fn folder_of(database: &Path) -> PathBuf {

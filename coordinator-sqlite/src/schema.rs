@@ -55,18 +55,40 @@ enum Contents {
     Newer,
 }
 
+/// The row that [`INSPECT`] returns.
+struct Summary {
+    application_id: i64,
+    version: i64,
+    pages: u32,
+    /// The number of schema objects, excluding those of SQLite and of `held_leases`.
+    objects: u32,
+    /// The number of schema objects that have a name from [`SCHEMA`].
+    known_objects: u32,
+    has_our_state_table: bool,
+}
+
+/// Classifies a database by its header and its schema.
 fn inspect(connection: &Connection) -> rusqlite::Result<Contents> {
-    type Row = (i64, i64, u32, u32, u32, bool);
-    let found = connection.query_row(INSPECT, (), |row| Row::try_from(row))?;
+    let summary = connection.query_row(INSPECT, (), |row| {
+        Ok(Summary {
+            application_id: row.get(0)?,
+            version: row.get(1)?,
+            pages: row.get(2)?,
+            objects: row.get(3)?,
+            known_objects: row.get(4)?,
+            has_our_state_table: row.get(5)?,
+        })
+    })?;
     let has_state = || connection.prepare("SELECT * FROM state")?.exists(());
-    Ok(match found {
-        (APPLICATION_ID, 1, _, _, OBJECTS, _) if has_state()? => Contents::Complete,
-        // A dump omits the application ID and the version.
-        (APPLICATION_ID, 1, ..) | (0, 0, 0, ..) | (0, 0, _, OBJECTS, OBJECTS, true) => {
-            Contents::Incomplete
-        }
-        (APPLICATION_ID, ..) => Contents::Newer,
-        (0, 0, _, 0, ..) => Contents::NoTables,
+    let has_all_objects = summary.known_objects == OBJECTS;
+    // A dump omits the application ID and the version.
+    let is_dump = has_all_objects && summary.objects == OBJECTS && summary.has_our_state_table;
+    Ok(match (summary.application_id, summary.version) {
+        (APPLICATION_ID, 1) if has_all_objects && has_state()? => Contents::Complete,
+        (APPLICATION_ID, 1) => Contents::Incomplete,
+        (APPLICATION_ID, _) => Contents::Newer,
+        (0, 0) if summary.pages == 0 || is_dump => Contents::Incomplete,
+        (0, 0) if summary.objects == 0 => Contents::NoTables,
         _ => Contents::Foreign,
     })
 }

@@ -62,8 +62,13 @@ impl<'a> Transaction<'a> {
         self.sql.prepare_cached(sql)
     }
 
+    /// Returns the current generation and revision.
+    pub(crate) fn mark(&self) -> Mark {
+        Mark { generation: self.generation, revision: self.revision }
+    }
+
     /// Returns whether the file was replaced or rolled back since the given commit.
-    pub(crate) fn is_replaced(&self, (generation, revision): Mark) -> bool {
+    pub(crate) fn is_replaced(&self, Mark { generation, revision }: Mark) -> bool {
         generation == 0 || self.generation != generation || self.revision < revision
     }
 

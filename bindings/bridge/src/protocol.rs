@@ -223,9 +223,15 @@ pub(crate) enum Service {
     Items(Items),
 }
 
+pub(crate) struct ServiceIdentity<'a> {
+    pub(crate) kind: &'static str,
+    pub(crate) name: &'a str,
+    /// Whether the service replaces another of the same kind and name.
+    pub(crate) replaces: bool,
+}
+
 impl Service {
-    /// Returns the kind, the name, and whether the service replaces another with both.
-    pub(crate) fn identity(&self) -> (&'static str, &str, bool) {
+    pub(crate) fn identity(&self) -> ServiceIdentity<'_> {
         let (kind, name, replace) = match self {
             Self::Election(election) => ("election", &election.name, election.replace),
             Self::Schedule(schedule) => ("schedule", &schedule.name, schedule.replace),
@@ -235,7 +241,7 @@ impl Service {
             }
             Self::Items(items) => ("items", &items.name, items.replace),
         };
-        (kind, name, replace == Some(true))
+        ServiceIdentity { kind, name, replaces: replace == Some(true) }
     }
 }
 

@@ -20,7 +20,7 @@ use tracing::warn;
 use self::work::Worker;
 use crate::error::{Error, Kind};
 use crate::leases::{Guard, Terms};
-use crate::protocol::{Election, Items, Schedule, Service, Shards};
+use crate::protocol::{Election, Items, Schedule, Service, ServiceIdentity, Shards};
 use crate::registry::{Entry, Registry};
 use crate::session::Session;
 use crate::settings::{Seconds, configure};
@@ -33,7 +33,7 @@ pub(crate) async fn serve(
     canceled: CancellationToken,
     service: Service,
 ) -> Result<(), Error> {
-    let (kind, name, replaces) = service.identity();
+    let ServiceIdentity { kind, name, replaces } = service.identity();
     let entry = Arc::new(Entry {
         id,
         label: format!("{kind}/{name}"),

@@ -19,13 +19,20 @@ use crate::table::lock;
 const SHARED_BYTES: i64 = 510;
 
 /// SQLite may lock a file through one descriptor and unlock it through another, and closes neither
-/// in between. This has the descriptor that holds the locks, by process, device and inode.
-static HOLDERS: Mutex<BTreeMap<(u32, u64, u64), c_int>> = Mutex::new(BTreeMap::new());
+/// in between. This has the descriptor that holds each file's locks.
+static HOLDERS: Mutex<BTreeMap<OpenFile, c_int>> = Mutex::new(BTreeMap::new());
 
 /// The descriptors that couldn't be closed yet, oldest first, each with its process.
 static LINGERING: Mutex<Vec<(u32, c_int)>> = Mutex::new(Vec::new());
 /// Another process can keep a file locked indefinitely.
 const MAX_LINGERING: usize = 64;
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct OpenFile {
+    process: u32,
+    device: u64,
+    inode: u64,
+}
 
 /// Call this before opening any database.
 pub(crate) fn install() {
@@ -94,7 +101,7 @@ unsafe fn lock_description(own: c_int, command: c_int, range: *mut libc::flock) 
             return None;
         }
         let status = status.assume_init();
-        let file = (process::id(), status.st_dev, status.st_ino);
+        let file = OpenFile { process: process::id(), device: status.st_dev, inode: status.st_ino };
         let mut holders = lock(&HOLDERS);
         let holder = holders.get(&file).copied().unwrap_or(own);
         (*range).l_pid = 0;

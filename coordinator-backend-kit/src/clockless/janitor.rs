@@ -138,9 +138,9 @@ fn is_removable(record: &Record, retention: Duration, now: Now, is_credible: boo
     // Fleet time can jump, and peers that haven't seen the release mistake a deletion for data loss.
     let has_aged = now.steady.since(record.value_seen) >= retention;
     let cutoff = now.fleet - retention;
-    (has_aged || is_credible)
-        && record.header.written_at < cutoff
-        && record.header.highest_number < millis(cutoff)
+    let predates_cutoff =
+        record.header.written_at < cutoff && record.header.highest_number < millis(cutoff);
+    (has_aged || is_credible) && predates_cutoff
 }
 
 async fn remove(

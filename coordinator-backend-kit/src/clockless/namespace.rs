@@ -36,6 +36,14 @@ pub(super) struct Namespace {
     pub(super) full: Notify,
 }
 
+/// The records that need another look after a listing is merged.
+struct Unresolved {
+    /// Records that raced with another update.
+    ambiguous: Vec<RecordName>,
+    /// Known records that weren't listed.
+    unlisted: Vec<RecordName>,
+}
+
 impl Namespace {
     /// Wraps an entry that has just arrived.
     pub(super) fn receive(&self, entry: Entry) -> Record {
@@ -89,7 +97,7 @@ impl Namespace {
         ticket: Ticket,
         scope: Scope<'_>,
     ) -> StoreResult<()> {
-        let (ambiguous, unlisted) = self.merge(listing, ticket, scope);
+        let Unresolved { ambiguous, unlisted } = self.merge(listing, ticket, scope);
         for name in unlisted {
             // A listing may depend on an index that an operator can edit, so a load confirms the first loss.
             let now = self.clocks.now();
@@ -108,13 +116,8 @@ impl Namespace {
         Ok(())
     }
 
-    /// Returns the records that raced with another update, and the known ones that weren't listed.
-    fn merge(
-        &self,
-        listing: Listing,
-        ticket: Ticket,
-        scope: Scope<'_>,
-    ) -> (Vec<RecordName>, Vec<RecordName>) {
+    /// Merges a listing into the mirror, and returns the records whose state it leaves open.
+    fn merge(&self, listing: Listing, ticket: Ticket, scope: Scope<'_>) -> Unresolved {
         let mut mirror = self.mirror.lock();
         let now = self.clocks.now();
         let mut unlisted: BTreeSet<_> = mirror
@@ -134,7 +137,7 @@ impl Namespace {
         }
         let (raced, unlisted): (Vec<_>, _) =
             unlisted.into_iter().partition(|name| mirror.has_changed(name, ticket));
-        ([ambiguous, raced].concat(), unlisted)
+        Unresolved { ambiguous: [ambiguous, raced].concat(), unlisted }
     }
 
     /// Replaces `expected` with a value that was computed at `decided`. Returns `false` on a conflict.

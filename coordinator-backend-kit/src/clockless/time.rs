@@ -26,6 +26,11 @@ pub(super) struct Now {
     pub(super) resumed: Option<Moment>,
 }
 
+struct Reading {
+    steady: Moment,
+    wall: Moment,
+}
+
 pub(super) struct Clocks {
     custom: Option<Arc<dyn Clock>>,
     origin: Instant,
@@ -41,7 +46,7 @@ impl Clocks {
             is_virtual: is_time_virtual(),
             last: Mutex::default(),
         };
-        let (steady, wall) = clocks.read();
+        let Reading { steady, wall } = clocks.read();
         *clocks.last.lock() = Now { steady, fleet: wall, wall, resumed: None };
         clocks
     }
@@ -60,7 +65,7 @@ impl Clocks {
     /// Advances fleet time to at least `seen`, and reads the clocks.
     pub(super) fn advance_to(&self, seen: Moment) -> Now {
         let mut last = self.last.lock();
-        let (steady, wall) = self.read();
+        let Reading { steady, wall } = self.read();
         let elapsed = steady.since(last.steady);
         let fleet = (last.fleet + elapsed).max(wall).max(seen);
         let has_jumped = wall.since(last.wall) > elapsed + MIN_SUSPEND;
@@ -73,9 +78,9 @@ impl Clocks {
     ///
     /// The wall clock is read first. Otherwise, fleet time would count a pause between the readings
     /// twice: once in this wall clock time, and again in the next steady interval.
-    fn read(&self) -> (Moment, Moment) {
+    fn read(&self) -> Reading {
         let wall = self.wall();
-        (self.steady(), wall)
+        Reading { steady: self.steady(), wall }
     }
 
     fn wall(&self) -> Moment {

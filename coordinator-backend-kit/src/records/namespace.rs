@@ -40,6 +40,14 @@ pub(super) struct Namespace {
     reader: PerRuntime<tokio::sync::Mutex<()>>,
 }
 
+/// An identity, and what is needed to update its record.
+pub(super) struct StoredIdentity {
+    pub(super) identity: Identity,
+    /// The serialized form.
+    pub(super) value: Value,
+    pub(super) revision: u64,
+}
+
 impl Namespace {
     pub(super) fn new(
         store: Box<dyn RecordStore>,
@@ -79,7 +87,8 @@ impl Namespace {
                 (identity, now)
             };
             let mut last = self.last_reading.lock();
-            if number > last.0 {
+            let (last_number, _) = *last;
+            if number > last_number {
                 *last = (number, reading);
             }
             Ok(reading)
@@ -94,14 +103,14 @@ impl Namespace {
 
     /// Reads the identity, creating it if necessary.
     pub(super) async fn identity(&self, trust_empty: bool) -> Result<Identity, StoreError> {
-        Ok(self.load_identity(trust_empty).await?.0)
+        Ok(self.load_identity(trust_empty).await?.identity)
     }
 
     /// Like `identity`, but also returns the serialized form and its revision.
     pub(super) async fn load_identity(
         &self,
         trust_empty: bool,
-    ) -> Result<(Identity, Value, u64), StoreError> {
+    ) -> Result<StoredIdentity, StoreError> {
         if self.is_read_only {
             return self.peek_identity().await;
         }
@@ -140,13 +149,13 @@ impl Namespace {
             *self.known.lock() = identity.began;
             let mut seen = self.seen_max_ttl.lock();
             *seen = seen.max(Some(identity.max_ttl));
-            return Ok((identity, value, record.revision));
+            return Ok(StoredIdentity { identity, value, revision: record.revision });
         }
     }
 
     /// Reads the identity without writing. If there is none, returns what the next process will
     /// create.
-    async fn peek_identity(&self) -> Result<(Identity, Value, u64), StoreError> {
+    async fn peek_identity(&self) -> Result<StoredIdentity, StoreError> {
         let (value, revision) = if let Some(record) = self.load(IDENTITY_RECORD).await? {
             let value = serde_json::from_slice(&record.value).unwrap_or_default();
             (value, record.revision)
@@ -158,7 +167,7 @@ impl Namespace {
         let identity = Identity::decode(&value)?;
         *self.known.lock() = identity.began;
         *self.seen_max_ttl.lock() = Some(identity.max_ttl);
-        Ok((identity, value, revision))
+        Ok(StoredIdentity { identity, value, revision })
     }
 
     /// Creates the identity, unless another process does so first.
@@ -227,7 +236,8 @@ impl Namespace {
     /// Limits the quarantine to its length from now, after the store's clock was set back (R3).
     async fn shorten_quarantine(&self) -> Result<(Identity, Timestamp), StoreError> {
         loop {
-            let (identity, mut value, revision) = self.load_identity(false).await?;
+            let StoredIdentity { identity, mut value, revision } =
+                self.load_identity(false).await?;
             // Read the clock after the identity, so that the new quarantine begins after the data
             // loss.
             let now = self.now().await?;
@@ -253,7 +263,8 @@ impl Namespace {
         token: FencingToken,
     ) -> Result<bool, StoreError> {
         loop {
-            let (identity, mut value, revision) = self.load_identity(false).await?;
+            let StoredIdentity { identity, mut value, revision } =
+                self.load_identity(false).await?;
             if identity.began != expected.began {
                 return Ok(false);
             }
@@ -267,7 +278,8 @@ impl Namespace {
     /// Reads the calendar time and the creation time of the current identity.
     pub(super) async fn store_time(&self) -> Result<Option<StoreTime>, StoreError> {
         loop {
-            let (identity, mut value, revision) = self.load_identity(false).await?;
+            let StoredIdentity { identity, mut value, revision } =
+                self.load_identity(false).await?;
             let Some(now) = self.calendar_millis().await? else {
                 return Ok(None);
             };

@@ -3,12 +3,12 @@
 use coordinator_core::{QuarantineCause, QuarantineStatus, StoreChange, StoreStatus};
 
 use super::identity::Identity;
-use super::namespace::Namespace;
+use super::namespace::{Namespace, StoredIdentity};
 use crate::max_ttl::check_raise;
 use crate::store_error::{StoreError, needs_no_promise};
 
 pub(super) async fn status(namespace: &Namespace) -> Result<StoreStatus, StoreError> {
-    let (identity, value, _) = namespace.load_identity(false).await?;
+    let StoredIdentity { identity, value, .. } = namespace.load_identity(false).await?;
     let now = namespace.now().await?;
     // If the clock was set back, the next request shortens the quarantine (R3).
     let left = identity.quarantine(now).map(|left| left.min(identity.quarantine_length));
@@ -23,7 +23,8 @@ pub(super) async fn change(
     change: StoreChange,
 ) -> Result<Option<()>, StoreError> {
     loop {
-        let (identity, mut value, revision) = namespace.load_identity(false).await?;
+        let StoredIdentity { identity, mut value, revision } =
+            namespace.load_identity(false).await?;
         match change {
             StoreChange::RaiseMaxTtl(wanted) => {
                 check_raise(wanted, identity.max_ttl, namespace.configured_max_ttl)?;

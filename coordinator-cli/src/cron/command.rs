@@ -69,9 +69,10 @@ impl Command {
             if word.contains(['(', '`']) || word.contains('{') != word.contains('}') {
                 break;
             }
+            let is_url = word.contains("://") && !word.contains('=');
             if in_preamble || PREAMBLES.contains(&word) {
                 in_preamble = !["&&", "||", ";"].iter().any(|end| word.ends_with(end));
-            } else if word.starts_with('-') || word.contains("://") && !word.contains('=') {
+            } else if word.starts_with('-') || is_url {
                 break;
             } else if !word.contains('=') {
                 let Some(name) = file_name(word) else { break };

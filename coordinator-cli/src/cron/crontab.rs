@@ -16,7 +16,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use self::parser::Severity;
+use self::parser::{Diagnostic, Severity};
 use super::job::Job;
 use super::options::Options;
 use crate::encoding;
@@ -29,7 +29,7 @@ pub(super) fn load(options: &Options, mut report: impl FnMut(&str)) -> Result<(V
     let text = read(&options.file).with_context(|| format!("cannot read crontab `{file}`"))?;
     let crontab = parser::parse(&text, &options.defaults, options.system);
     let mut errors = Vec::<usize>::new();
-    for (line, severity, message) in &crontab.diagnostics {
+    for Diagnostic { line, severity, message } in &crontab.diagnostics {
         let label = match severity {
             Severity::Error => "error",
             Severity::Warning => "warning",

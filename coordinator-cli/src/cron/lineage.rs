@@ -8,7 +8,7 @@ use coordinator_node::__private::Origin;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::job::Job;
-use super::pairing::{Evidence, Former, pair};
+use super::pairing::{Evidence, Profile, pair};
 
 /// Guards against a cycle of successors.
 const MAX_SUCCESSORS: usize = 32;
@@ -80,7 +80,7 @@ impl Version {
             .jobs
             .values()
             .filter(|job| !jobs.contains_key(&job.name))
-            .map(Former::deleted_here)
+            .map(Profile::from_job)
             .collect();
         let added: Vec<_> =
             jobs.values().filter(|job| !self.jobs.contains_key(&job.name)).collect();
@@ -134,7 +134,8 @@ impl Version {
             .filter(|(_, origin)| {
                 origin.versions.iter().any(|id| {
                     let is_related = related.contains(id) || self.jobs.is_empty();
-                    self.earlier.contains(id) || is_related && self.has_path_of(origin)
+                    let is_same_file = is_related && self.has_path_of(origin);
+                    self.earlier.contains(id) || is_same_file
                 })
             })
             .map(|(name, _)| name)
@@ -161,7 +162,7 @@ impl Version {
             .filter(|(name, _)| !self.loaded.contains(*name))
             .map(|(name, origin)| {
                 let evidence = self.evidence(origin, &related, in_use);
-                Former::stored(name, origin, evidence, paused.contains(name))
+                Profile::stored(name, origin, evidence, paused.contains(name))
             })
             .collect();
         let unmatched: Vec<_> = new.iter().copied().filter(|job| renamed(job).is_none()).collect();

@@ -12,8 +12,8 @@ use super::job::Job;
 /// of edited jobs with each other would delay renewals.
 const NEIGHBORS: usize = 50;
 
-/// What is known about a job that isn't in the file.
-pub(super) struct Former<'a> {
+/// What is known about a deleted or new job, for comparing it with others.
+pub(super) struct Profile<'a> {
     name: &'a str,
     /// The default name, which stands for the command.
     command: String,
@@ -49,8 +49,8 @@ pub(super) struct Match<'a> {
     pub(super) is_certain: bool,
 }
 
-impl<'a> Former<'a> {
-    pub(super) fn deleted_here(job: &'a Job) -> Self {
+impl<'a> Profile<'a> {
+    pub(super) fn from_job(job: &'a Job) -> Self {
         Self {
             name: &job.name,
             command: job.command.default_name(),
@@ -81,13 +81,21 @@ impl<'a> Former<'a> {
         }
     }
 
+    /// Returns whether this member knows the job only from the store.
+    fn is_stored(&self) -> bool {
+        self.words.is_none()
+    }
+
     fn is_named(&self) -> bool {
         self.name != self.command
     }
 
+    /// Returns what this deleted job has in common with `new`, if that suggests an edit. The weaker
+    /// the likeness, the more evidence it needs that both jobs come from the same crontab.
+    ///
     /// `is_only_change` says whether one job was deleted and one added.
     fn likeness(&self, new: &Self, is_only_change: bool) -> Option<Likeness> {
-        let is_reload = self.words.is_some();
+        let is_reload = !self.is_stored();
         let is_related = self.evidence == Evidence::SharedJob;
         if self.command == new.command {
             let is_plausible = !self.is_named() || self.evidence > Evidence::None;
@@ -101,14 +109,23 @@ impl<'a> Former<'a> {
         let is_named = self.is_named() || new.is_named();
         let is_sole_replacement = is_related && is_only_change;
         let is_edited_in_place = is_reload && self.line == new.line;
-        match (same_program, self.times == new.times) {
-            (true, true) if is_reload || !is_named => Some(Likeness::ProgramAndTimes),
-            _ if new.disabled_name == Some(self.name) => Some(Likeness::Program),
-            _ if is_named => None,
-            (true, false) if is_related || self.is_paused => Some(Likeness::Program),
-            (false, true) if is_sole_replacement || is_edited_in_place => Some(Likeness::Times),
-            _ => None,
+        let same_times = self.times == new.times;
+        let names_allow_match = is_reload || !is_named;
+
+        if same_program && same_times && names_allow_match {
+            return Some(Likeness::ProgramAndTimes);
         }
+        if new.disabled_name == Some(self.name) {
+            return Some(Likeness::Program);
+        }
+        if is_named {
+            return None;
+        }
+        if same_program {
+            return (is_related || self.is_paused).then_some(Likeness::Program);
+        }
+        let is_replacement = is_sole_replacement || is_edited_in_place;
+        (same_times && is_replacement).then_some(Likeness::Times)
     }
 
     /// Counts the words that are the same at the start or the end of both commands.
@@ -132,7 +149,7 @@ struct Index {
 }
 
 impl Index {
-    fn new(new: &[Former<'_>], old: &[Former<'_>]) -> Self {
+    fn new(new: &[Profile<'_>], old: &[Profile<'_>]) -> Self {
         let mut new_lines: Vec<_> = new.iter().map(|job| job.line).collect();
         new_lines.sort_unstable();
         let mut ordered: Vec<_> =
@@ -151,7 +168,7 @@ impl Index {
         Self { new_lines, ordered, paused, by_command }
     }
 
-    fn candidates(&self, job: &Former<'_>) -> impl Iterator<Item = usize> {
+    fn candidates(&self, job: &Profile<'_>) -> impl Iterator<Item = usize> {
         let rank = self.new_lines.partition_point(|line| *line < job.line);
         let center = rank * self.ordered.len() / self.new_lines.len();
         let nearby = self.ordered.iter().skip(center.saturating_sub(NEIGHBORS)).take(2 * NEIGHBORS);
@@ -164,41 +181,42 @@ impl Index {
 ///
 /// Stored jobs with the same program and times can't be told apart. A paused one therefore matches
 /// every such job, and so does any if there are more new jobs than old ones.
-pub(super) fn pair<'a>(new: &[&Job], old: &[Former<'a>]) -> BTreeMap<String, Match<'a>> {
+pub(super) fn pair<'a>(new: &[&Job], old: &[Profile<'a>]) -> BTreeMap<String, Match<'a>> {
     use Likeness::{Command, Program, ProgramAndTimes, Times};
 
     let related = old.iter().filter(|former| former.evidence == Evidence::SharedJob).count();
     let is_only_change = new.len() == 1 && related == 1;
-    let mut left: Vec<_> = new.iter().map(|job| Former::deleted_here(job)).collect();
-    let index = Index::new(&left, old);
+    let mut unpaired: Vec<_> = new.iter().map(|job| Profile::from_job(job)).collect();
+    let index = Index::new(&unpaired, old);
     let mut matches = BTreeMap::new();
     let mut taken = vec![false; old.len()];
     for likeness in [Command, ProgramAndTimes, Program, Times] {
-        let best = |job: &Former<'_>, taken: &[bool]| {
+        let best_match = |job: &Profile<'_>, taken: &[bool]| {
             index
                 .candidates(job)
                 .map(|position| (position, &old[position]))
                 .filter(|(position, former)| {
-                    (!taken[*position] || former.words.is_none() && likeness == ProgramAndTimes)
-                        && former.likeness(job, is_only_change) == Some(likeness)
+                    let can_be_shared = former.is_stored() && likeness == ProgramAndTimes;
+                    let is_available = !taken[*position] || can_be_shared;
+                    is_available && former.likeness(job, is_only_change) == Some(likeness)
                 })
                 .max_by_key(|(position, former)| {
                     let is_free = !taken[*position];
                     (former.shared_words(job), former.is_paused, is_free, Reverse(former.line))
                 })
         };
-        left.sort_by_cached_key(|job| {
-            let words = best(job, &taken).map(|(_, former)| former.shared_words(job));
+        unpaired.sort_by_cached_key(|job| {
+            let words = best_match(job, &taken).map(|(_, former)| former.shared_words(job));
             (Reverse(words), job.line)
         });
-        left.retain(|job| {
-            let Some((position, former)) = best(job, &taken) else {
+        unpaired.retain(|job| {
+            let Some((position, former)) = best_match(job, &taken) else {
                 return true;
             };
             taken[position] = true;
             let is_certain = match likeness {
-                Command => former.words.is_some() || !former.is_named(),
-                ProgramAndTimes => former.words.is_some(),
+                Command => !former.is_stored() || !former.is_named(),
+                ProgramAndTimes => !former.is_stored(),
                 Program | Times => false,
             };
             matches.insert(job.name.to_owned(), Match { name: former.name, is_certain });

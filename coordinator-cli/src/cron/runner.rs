@@ -27,7 +27,8 @@ const NO_JOBS: &str = "none";
 pub(super) async fn run(
     supervisor: &Supervisor,
     options: &Options,
-    (jobs, is_blank): (Vec<Job>, bool),
+    jobs: Vec<Job>,
+    is_blank: bool,
     mut changes: Changes,
 ) -> Result<()> {
     let node = supervisor.node();

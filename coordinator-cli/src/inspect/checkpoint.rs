@@ -5,7 +5,7 @@ use coordinator_core::StoredCheckpoint;
 use coordinator_node::Operator;
 use serde::Serialize;
 
-use super::fleet::{self, Keyspace, none, part};
+use super::fleet::{self, Keyspace, group_has_no, part};
 use super::output::{Output, fit, print_data, print_json};
 use super::positions::{Delete, Reset};
 use super::work::{WORK_HELP, WorkId, WorkName};
@@ -168,7 +168,7 @@ async fn list(operator: &Operator, keyspace: Option<&str>, output: Output) -> Re
     });
     let if_empty = match keyspace {
         Some(name) => format!("keyspace `{name}` has no checkpoints"),
-        None => none(operator, "checkpoints"),
+        None => group_has_no(operator, "checkpoints"),
     };
     output.table(&all, [what, "TOKEN", "POSITION"], rows, &if_empty)
 }

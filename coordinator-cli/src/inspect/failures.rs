@@ -148,7 +148,8 @@ fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
 
     let keyspace =
         fleet.keyspaces.iter_mut().find(|keyspace| keyspace.name == report.keyspace.as_str());
-    let Some(keyspace) = keyspace.filter(|_| is_live || is_recent && !is_about_list) else {
+    let is_current = is_live || (is_recent && !is_about_list);
+    let Some(keyspace) = keyspace.filter(|_| is_current) else {
         return Vec::new();
     };
 

@@ -154,11 +154,11 @@ impl Keyspace {
                 Shard {
                     number: shard.get(),
                     state,
-                    owner: owner.map(|entry| entry.0.to_string()),
+                    owner: owner.map(|(id, _)| id.to_string()),
                     unconfirmed: owner.is_some_and(|entry| live[entry].unconfirmed),
                     next: next
                         .and_then(|index| document.member(index))
-                        .map(|entry| entry.0.to_string()),
+                        .map(|(id, _)| id.to_string()),
                     token: owner.and(slot.token()).map(u64::from),
                     item: document.item(shard).map(str::to_owned),
                     pin: None,
@@ -346,7 +346,8 @@ pub(super) async fn keyspace(operator: &Operator, name: &str) -> Result<Keyspace
     Ok(keyspaces(operator, Some(name)).await?.swap_remove(0))
 }
 
-pub(super) fn none(operator: &Operator, what: &str) -> String {
+/// Returns the message for an empty result, which may be due to the wrong group or store.
+pub(super) fn group_has_no(operator: &Operator, what: &str) -> String {
     format!("group `{}` has no {what} (check --group and --backend)", operator.group())
 }
 
@@ -371,7 +372,7 @@ pub(super) fn unknown(
     let name = excerpt(name);
     let mut known: Vec<_> = known.take(11).map(|name| readable(name.as_ref())).collect();
     if known.is_empty() {
-        return anyhow!(none(operator, &format!("{what} `{name}`")));
+        return anyhow!(group_has_no(operator, &format!("{what} `{name}`")));
     }
     if let Some(last) = known.get_mut(10) {
         "…".clone_into(last);

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::controls;
-use super::fleet::{self, Keyspace, none, time_of};
+use super::fleet::{self, Keyspace, group_has_no, time_of};
 use super::output::{Output, counted, date_time, print, print_json, ranges, readable};
 use super::work::{Located, WORK_HELP, WorkName};
 use crate::failure::Failure;
@@ -163,7 +163,7 @@ impl History {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let mut changes = changes(operator).await?;
         let if_empty = if changes.is_empty() {
-            format!("{}; {HISTORY_HINT}", none(operator, "history"))
+            format!("{}; {HISTORY_HINT}", group_has_no(operator, "history"))
         } else {
             "no matching entries; run `coordinator history` without filters to see recent \
              changes"

@@ -7,7 +7,7 @@ use coordinator_node::Operator;
 use serde::Serialize;
 
 use super::controls;
-use super::fleet::{self, Shard, State, none, time_of};
+use super::fleet::{self, Shard, State, group_has_no, time_of};
 use super::output::{Output, abridged, age};
 
 #[derive(clap::Args)]
@@ -79,7 +79,7 @@ impl Items {
         let if_empty = match &self.set {
             _ if !items.is_empty() => "no matching items".to_owned(),
             Some(name) => format!("item set `{name}` is empty"),
-            None => none(operator, "items"),
+            None => group_has_no(operator, "items"),
         };
         items.retain(|row| row.item.starts_with(self.prefix.as_deref().unwrap_or_default()));
         items.retain(|row| member.as_ref().is_none_or(|id| row.owner == Some(id.as_str())));

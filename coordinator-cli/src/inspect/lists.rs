@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use coordinator_node::Operator;
 
-use super::fleet::{self, Lease, VOTES_UNLISTED, none};
+use super::fleet::{self, Lease, VOTES_UNLISTED, group_has_no};
 use super::output::{Output, UNCONFIRMED, age, label, pairs, ranges};
 use super::{controls, locks};
 
@@ -13,7 +13,7 @@ pub(super) async fn leaders(operator: &Operator, output: Output) -> Result<()> {
     let leaders = fleet::leaders(operator).await?;
     let header = ["ELECTION", "LEADER", "AGE", "TOKEN", "STATUS"];
     let rows = leaders.iter().map(row);
-    let if_empty = format!("{}; {VOTES_UNLISTED}", none(operator, "leaders"));
+    let if_empty = format!("{}; {VOTES_UNLISTED}", group_has_no(operator, "leaders"));
     output.optional(&["STATUS"]).table(&leaders, header, rows, &if_empty)
 }
 
@@ -45,7 +45,12 @@ pub(super) async fn members(operator: &Operator, output: Output) -> Result<()> {
         ]
     });
     let header = ["MEMBER", "AGE", "SHARDS", "ITEMS", "WEIGHT", "ZONE", "STATUS", "METADATA"];
-    output.optional(&["ITEMS", "STATUS"]).table(&members, header, rows, &none(operator, "members"))
+    output.optional(&["ITEMS", "STATUS"]).table(
+        &members,
+        header,
+        rows,
+        &group_has_no(operator, "members"),
+    )
 }
 
 #[derive(clap::Args)]
@@ -61,7 +66,7 @@ impl Locks {
         let locks = locks::read(operator, self.prefix.as_deref().unwrap_or("")).await?;
         let if_empty = match self.prefix {
             Some(prefix) => format!("no held locks start with `{prefix}`"),
-            None => none(operator, "held locks"),
+            None => group_has_no(operator, "held locks"),
         };
         let rows = locks::by_lock(&locks).flat_map(|holders| {
             holders.iter().map(|lock| {
@@ -92,7 +97,7 @@ impl Shards {
             ensure!(sets.is_empty(), "`{name}` is an item set; use `coordinator items {name}`");
         }
         let if_empty = if sets.is_empty() {
-            none(operator, "shards")
+            group_has_no(operator, "shards")
         } else {
             "the group only has item sets; use `coordinator items`".to_owned()
         };

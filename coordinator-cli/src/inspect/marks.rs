@@ -7,20 +7,27 @@ pub(super) const BLACK: u8 = 16;
 pub(super) const WHITE: u8 = 231;
 /// Background and text colors from the 256-color palette, also used in `page.css`. They differ in
 /// lightness as well as hue. Red and yellow are reserved for problems.
-pub(super) const COLORS: [(u8, u8); 12] = [
-    (75, BLACK),  // sky blue
-    (214, BLACK), // orange
-    (35, BLACK),  // green
-    (218, BLACK), // pink
-    (98, WHITE),  // violet
-    (123, BLACK), // cyan
-    (25, WHITE),  // navy
-    (149, BLACK), // lime
-    (94, WHITE),  // brown
-    (170, BLACK), // magenta
-    (245, BLACK), // gray
-    (90, WHITE),  // plum
+pub(super) const COLORS: [Colors; 12] = [
+    Colors { background: 75, text: BLACK },  // sky blue
+    Colors { background: 214, text: BLACK }, // orange
+    Colors { background: 35, text: BLACK },  // green
+    Colors { background: 218, text: BLACK }, // pink
+    Colors { background: 98, text: WHITE },  // violet
+    Colors { background: 123, text: BLACK }, // cyan
+    Colors { background: 25, text: WHITE },  // navy
+    Colors { background: 149, text: BLACK }, // lime
+    Colors { background: 94, text: WHITE },  // brown
+    Colors { background: 170, text: BLACK }, // magenta
+    Colors { background: 245, text: BLACK }, // gray
+    Colors { background: 90, text: WHITE },  // plum
 ];
+
+/// Indexes into the 256-color palette.
+#[derive(Clone, Copy)]
+pub(super) struct Colors {
+    pub(super) background: u8,
+    pub(super) text: u8,
+}
 
 /// Remembers the last owner of each mark, so that a member keeps its color through a restart.
 #[derive(Default)]

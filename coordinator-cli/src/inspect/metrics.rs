@@ -17,34 +17,55 @@ const MAX_FAILURE_SERIES: usize = 100;
 pub(super) struct Metrics<'a>(pub(super) &'a Overview);
 
 type Labels<'a> = Vec<(&'a str, &'a str)>;
-/// A gauge's name and help text, and a function that returns a schedule's value, if it has one.
-type ScheduleGauge = (&'static str, &'static str, fn(&ScheduleSummary) -> Option<f64>);
+
+struct ScheduleGauge {
+    name: &'static str,
+    help: &'static str,
+    /// Returns a schedule's value, if it has one.
+    value: fn(&ScheduleSummary) -> Option<f64>,
+}
 
 const SCHEDULE_GAUGES: [ScheduleGauge; 8] = [
-    ("schedule_paused", "1 if the schedule is paused.", |schedule| {
-        Some(schedule.is(ScheduleStatus::Paused).into())
-    }),
-    ("schedule_overdue", "1 if a due run has not started in time.", |schedule| {
-        Some(schedule.is(ScheduleStatus::Overdue).into())
-    }),
-    ("schedule_running", "1 while a run is in progress.", |schedule| {
-        Some(schedule.running_since.is_some().into())
-    }),
-    ("schedule_running_since_seconds", "Unix time when the current run started.", |schedule| {
-        schedule.running_since.map(unix_time)
-    }),
-    ("schedule_next_due_seconds", "Unix time when the next run is due.", |schedule| {
-        schedule.next.map(unix_time)
-    }),
-    ("schedule_last_success_seconds", "Unix time of the last successful run.", |schedule| {
-        schedule.last_success.map(unix_time)
-    }),
-    ("schedule_last_skipped_seconds", "Unix time when the last skipped run was due.", |schedule| {
-        schedule.last_skipped().map(unix_time)
-    }),
-    ("schedule_last_duration_seconds", "Duration of the last finished run.", |schedule| {
-        schedule.last_finished.as_ref()?.duration
-    }),
+    ScheduleGauge {
+        name: "schedule_paused",
+        help: "1 if the schedule is paused.",
+        value: |schedule| Some(schedule.is(ScheduleStatus::Paused).into()),
+    },
+    ScheduleGauge {
+        name: "schedule_overdue",
+        help: "1 if a due run has not started in time.",
+        value: |schedule| Some(schedule.is(ScheduleStatus::Overdue).into()),
+    },
+    ScheduleGauge {
+        name: "schedule_running",
+        help: "1 while a run is in progress.",
+        value: |schedule| Some(schedule.running_since.is_some().into()),
+    },
+    ScheduleGauge {
+        name: "schedule_running_since_seconds",
+        help: "Unix time when the current run started.",
+        value: |schedule| schedule.running_since.map(unix_time),
+    },
+    ScheduleGauge {
+        name: "schedule_next_due_seconds",
+        help: "Unix time when the next run is due.",
+        value: |schedule| schedule.next.map(unix_time),
+    },
+    ScheduleGauge {
+        name: "schedule_last_success_seconds",
+        help: "Unix time of the last successful run.",
+        value: |schedule| schedule.last_success.map(unix_time),
+    },
+    ScheduleGauge {
+        name: "schedule_last_skipped_seconds",
+        help: "Unix time when the last skipped run was due.",
+        value: |schedule| schedule.last_skipped().map(unix_time),
+    },
+    ScheduleGauge {
+        name: "schedule_last_duration_seconds",
+        help: "Duration of the last finished run.",
+        value: |schedule| schedule.last_finished.as_ref()?.duration,
+    },
 ];
 
 impl Display for Metrics<'_> {
@@ -180,7 +201,7 @@ impl Metrics<'_> {
         let help = "1 for a job that has left its crontab or schedule set.";
         self.gauge(f, "schedule_retired", help, retired)?;
 
-        for (name, help, value) in SCHEDULE_GAUGES {
+        for ScheduleGauge { name, help, value } in SCHEDULE_GAUGES {
             let samples = schedules.iter().filter_map(|schedule| {
                 Some((vec![("schedule", &*schedule.name)], value(schedule)?))
             });

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use self::apply::Apply;
 use super::controls::{self, cordon_obstacles, pin_obstacle, target_name};
-use super::fleet::{self, Fleet, Member, none};
+use super::fleet::{self, Fleet, Member, group_has_no};
 use super::output::{Output, note, print, readable, warn};
 use super::work::{WORK_HELP, WorkId, WorkName};
 
@@ -116,7 +116,7 @@ impl Command {
             }
             Self::Controls { clear: false, apply } => list(operator, apply.output).await,
             Self::Controls { clear: true, apply } => {
-                let unchanged = none(operator, "controls");
+                let unchanged = group_has_no(operator, "controls");
                 apply.run(operator, Change::Clear, "removed all controls", &unchanged).await
             }
         }
@@ -290,7 +290,7 @@ async fn freeze(operator: &Operator, keyspace: Option<&str>, apply: Apply) -> Re
 
 async fn unfreeze(operator: &Operator, keyspace: Option<&str>, apply: Apply) -> Result<()> {
     let Some(name) = keyspace else {
-        let unchanged = none(operator, "freezes");
+        let unchanged = group_has_no(operator, "freezes");
         return apply
             .run(operator, Change::Unfreeze(None), "unfroze all keyspaces", &unchanged)
             .await;
@@ -322,7 +322,7 @@ async fn list(operator: &Operator, output: Output) -> Result<()> {
         ]
     });
     let header = ["CONTROL", "NAME", "TARGET", "STATUS"];
-    output.table(&report.controls, header, rows, &none(operator, "controls"))?;
+    output.table(&report.controls, header, rows, &group_has_no(operator, "controls"))?;
     if let Some(warning) = report.warning() {
         warn(&warning);
     }
@@ -333,7 +333,7 @@ async fn list(operator: &Operator, output: Output) -> Result<()> {
 /// store would otherwise appear to succeed.
 async fn controllable_fleet(operator: &Operator) -> Result<Fleet> {
     let (fleet, _) = controls::read(operator).await?;
-    ensure!(!fleet.keyspaces.is_empty(), none(operator, "shards or items"));
+    ensure!(!fleet.keyspaces.is_empty(), group_has_no(operator, "shards or items"));
     Ok(fleet)
 }
 

@@ -12,7 +12,7 @@ use coordinator_node::{Operator, ScheduleStatus};
 use tokio::time::{Instant, sleep};
 
 use self::pause::{Change, paused};
-use super::fleet::none;
+use super::fleet::group_has_no;
 use super::output::{date_time, note, print};
 use super::runs;
 
@@ -218,7 +218,7 @@ async fn remove(operator: &Operator, Removal { mut names, retired }: Removal) ->
         );
     }
     if names.is_empty() {
-        note(&none(operator, "retired schedules"));
+        note(&group_has_no(operator, "retired schedules"));
     }
 
     // A closed stdout ends the command successfully, so it must not cut the list short.

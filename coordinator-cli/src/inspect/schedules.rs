@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use super::failures::read_invalid_rows;
-use super::fleet::none;
+use super::fleet::group_has_no;
 use super::output::{Output, UNCONFIRMED, counted, date_time, warn};
 use super::runs::{self, Outcome, Run};
 use super::schedule;
@@ -98,7 +98,7 @@ impl Arguments {
                 "LINE",
             ],
             reports.iter().map(row),
-            &none(operator, "schedules"),
+            &group_has_no(operator, "schedules"),
         )
     }
 

@@ -15,7 +15,7 @@ use ratatui::text::{Line, Span};
 
 use super::fleet::{Keyspace, Member, Shard, State, time_of};
 use super::history::{HISTORY_HINT, Summary};
-use super::marks::{BLACK, COLORS, LETTERS, WHITE};
+use super::marks::{BLACK, COLORS, Colors, LETTERS, WHITE};
 use super::monitor::Overview;
 use super::output::{UNCONFIRMED, age, counted, fit, readable, time_of_day, width};
 use super::schedule_summary::ELECTION_PREFIX;
@@ -35,6 +35,12 @@ pub(super) struct Screen<'a> {
     pub(super) overview: &'a Overview,
     pub(super) columns: usize,
     pub(super) has_colors: bool,
+}
+
+struct GridLayout {
+    cell_width: usize,
+    /// How many cells fit in a row.
+    per_row: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -189,22 +195,21 @@ impl Screen<'_> {
 
     /// Lays out items in as many columns as will fit, and replaces any overflow with a count.
     fn grid(&self, mut items: Lines, rows: usize) -> Lines {
-        let (cell, per_row) = self.grid_layout(&items);
+        let GridLayout { cell_width, per_row } = self.grid_layout(&items);
         if items.len() > per_row * rows {
             let hidden = items.split_off(per_row * rows - 1).len();
             items.push(format!("+{hidden} more").dim().into());
         }
         let padded = |item: &Line<'static>| {
-            let padding = " ".repeat(cell.saturating_sub(item.width() + 1));
+            let padding = " ".repeat(cell_width.saturating_sub(item.width() + 1));
             [vec![" ".into()], item.spans.clone(), vec![padding.into()]].concat()
         };
         items.chunks(per_row).map(|row| row.iter().flat_map(padded).collect()).collect()
     }
 
-    /// Returns the width of a grid's cells, and how many fit in a row.
-    fn grid_layout(&self, items: &[Line<'_>]) -> (usize, usize) {
-        let cell = items.iter().map(Line::width).max().unwrap_or(0) + 2;
-        (cell, (self.columns / cell).max(1))
+    fn grid_layout(&self, items: &[Line<'_>]) -> GridLayout {
+        let cell_width = items.iter().map(Line::width).max().unwrap_or(0) + 2;
+        GridLayout { cell_width, per_row: (self.columns / cell_width).max(1) }
     }
 
     fn keyspace_title(&self, keyspace: &Keyspace, legend: &str) -> Line<'static> {
@@ -317,7 +322,7 @@ impl Screen<'_> {
             return format!("{:^width$}", '·').into();
         };
         let letter = char::from(LETTERS[mark % LETTERS.len()]);
-        Span::styled(format!("{letter:^width$}"), self.on(COLORS[mark % COLORS.len()]))
+        Span::styled(format!("{letter:^width$}"), self.style_with(COLORS[mark % COLORS.len()]))
     }
 
     fn style_of(&self, state: State) -> Style {
@@ -325,14 +330,14 @@ impl Screen<'_> {
     }
 
     fn warning_style(&self) -> Style {
-        self.on((YELLOW, BLACK)).bold()
+        self.style_with(Colors { background: YELLOW, text: BLACK }).bold()
     }
 
     fn error_style(&self) -> Style {
-        self.on((RED, WHITE)).bold()
+        self.style_with(Colors { background: RED, text: WHITE }).bold()
     }
 
-    fn on(&self, (background, text): (u8, u8)) -> Style {
+    fn style_with(&self, Colors { background, text }: Colors) -> Style {
         self.if_colored(Style::new().fg(Color::Indexed(text)).bg(Color::Indexed(background)))
     }
 

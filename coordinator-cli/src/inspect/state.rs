@@ -17,7 +17,7 @@ use serde_json::json;
 use self::files::Destination;
 use self::messages::warn_about_messages;
 use self::progress::with_progress;
-use super::fleet::none;
+use super::fleet::group_has_no;
 use super::output::{Output, counted, listed, note, print, print_json, warn};
 use crate::failure::Failure;
 use crate::store_kind::BadUrl;
@@ -229,7 +229,7 @@ async fn export(store: &Target, path: Option<&Path>) -> Result<()> {
             note(&format!("exported a backup of running group `{group}`: {contents}"));
         }
         Some(contents) => note(&format!("exported group `{group}`: {contents}")),
-        None => warn(&format!("warning: {}", none(&operator, "keyspaces or schedules"))),
+        None => warn(&format!("warning: {}", group_has_no(&operator, "keyspaces or schedules"))),
     }
     Ok(())
 }
@@ -252,7 +252,7 @@ async fn protect_backup(operator: &Operator, summary: &Summary, previous: &Path)
             was_empty,
             "{}, so the earlier export in `{}` was kept; to export an empty group, choose another \
              file",
-            none(operator, "keyspaces or schedules"),
+            group_has_no(operator, "keyspaces or schedules"),
             previous.display()
         );
     }

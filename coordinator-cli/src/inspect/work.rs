@@ -8,7 +8,7 @@ use coordinator_core::__private::excerpt;
 use coordinator_node::{Operator, Work};
 use serde::Serialize;
 
-use super::fleet::{self, Keyspace, Shard, none, unknown};
+use super::fleet::{self, Keyspace, Shard, group_has_no, unknown};
 use super::output::counted;
 use crate::failure::Failure;
 
@@ -80,7 +80,7 @@ impl WorkName {
                 (None, _, Some(set)) => {
                     bail!("specify the item set, such as {}/{}", set.name, self.0)
                 }
-                (None, _, None) => bail!(none(operator, "keyspaces")),
+                (None, _, None) => bail!(group_has_no(operator, "keyspaces")),
             };
         };
 

@@ -141,8 +141,10 @@ pub(super) async fn members_and_assignments_are_one_store(lab: &Plans) -> Verdic
         again.assignments.store(),
         there.assignments.store(),
     ];
-    let one = ids[..4].iter().all(|id| *id == ids[0]);
+    let [first, same_namespace @ .., other_namespace] = &ids;
+    let is_shared = same_namespace.iter().all(|id| id == first);
+    let is_distinct = other_namespace != first;
     let wanted = "the same store ID for all traits and connections in a namespace, and a different ID in \
      another namespace";
-    require(one && ids[4] != ids[0], wanted, ids)
+    require(is_shared && is_distinct, wanted, ids)
 }

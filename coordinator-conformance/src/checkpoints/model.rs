@@ -14,9 +14,16 @@ const STEPS: usize = 300;
 /// The expected state of one shard.
 #[derive(Debug, Default)]
 struct Shard {
-    /// The highest token that has claimed the shard, and its last save number.
-    claim: Option<(u64, Option<u64>)>,
+    claim: Option<Claim>,
     position: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Claim {
+    /// The highest token that has claimed the shard.
+    fence: u64,
+    /// The number of that token's last save.
+    last_save: Option<u64>,
 }
 
 struct Run<'a> {
@@ -54,7 +61,7 @@ impl Run<'_> {
     /// Picks a random token close to the shard's highest token.
     fn token(&mut self) -> u64 {
         let shard = self.shards.entry(self.worker.shard).or_default();
-        let highest = shard.claim.map_or(1, |(token, _)| token);
+        let highest = shard.claim.map_or(1, |claim| claim.fence);
         let jump = [0, 0, 0, 0, 1, 2][self.random.below(6)];
         (highest + jump).saturating_sub(self.random.next() % 2).max(1)
     }
@@ -65,9 +72,11 @@ impl Run<'_> {
         self.log.push(format!("load shard {} with token {token}", self.worker.shard));
         let shard = self.shards.entry(self.worker.shard).or_default();
         let wanted = match shard.claim {
-            Some((fence, _)) if token < fence => load_fenced(fence),
+            Some(Claim { fence, .. }) if token < fence => load_fenced(fence),
             claim => {
-                shard.claim = claim.filter(|(fence, _)| *fence == token).or(Some((token, None)));
+                shard.claim = claim
+                    .filter(|claim| claim.fence == token)
+                    .or(Some(Claim { fence: token, last_save: None }));
                 Load::Loaded(shard.position.as_deref().map(Position::new))
             }
         };
@@ -99,18 +108,18 @@ impl Run<'_> {
 
 impl Shard {
     fn save(&mut self, token: u64, number: u64, position: &str) -> Save {
-        let Some((fence, last)) = self.claim else {
+        let Some(Claim { fence, last_save }) = self.claim else {
             return save_fenced(None);
         };
         if token < fence {
             return save_fenced(Some(fence));
         }
-        let last = last.filter(|_| token == fence);
-        let same = last == Some(number) && self.position.as_deref() == Some(position);
-        if last.is_some_and(|last| number <= last) && !same {
+        let last = last_save.filter(|_| token == fence);
+        let is_retry = last == Some(number) && self.position.as_deref() == Some(position);
+        if last.is_some_and(|last| number <= last) && !is_retry {
             return Save::Superseded;
         }
-        self.claim = Some((token, Some(number)));
+        self.claim = Some(Claim { fence: token, last_save: Some(number) });
         self.position = Some(position.to_owned());
         Save::Saved
     }

@@ -39,7 +39,8 @@ pub(super) async fn a_release_without_the_identity_ends_no_quarantine(lab: &Lock
     for (grant, identity) in [(&unnamed, None), (&misnamed, Some(MemoryId::new("1")))] {
         renew(&ann, grant).await?;
         release(&ann, grant, identity).await?;
-        require_quarantine(&bob, &grant.0.key).await?;
+        let (claim, _) = grant;
+        require_quarantine(&bob, &claim.key).await?;
     }
     let Some(earlier) = renew(&ann, &outdated).await? else {
         return Ok(());
@@ -47,7 +48,8 @@ pub(super) async fn a_release_without_the_identity_ends_no_quarantine(lab: &Lock
     lab.forget().await?;
     renew(&ann, &outdated).await?;
     release(&ann, &outdated, Some(earlier)).await?;
-    require_quarantine(&bob, &outdated.0.key).await
+    let (claim, _) = &outdated;
+    require_quarantine(&bob, &claim.key).await
 }
 
 pub(super) async fn a_release_with_the_identity_hands_off(lab: &Locks) -> Verdict {
@@ -60,8 +62,9 @@ pub(super) async fn a_release_with_the_identity_hands_off(lab: &Locks) -> Verdic
         return Ok(());
     };
     release(&ann, &grant, Some(identity)).await?;
+    let (_, released_token) = grant;
     let (_, token) = bob.take(&key, lab.long()).await?;
-    require_increase("a handoff during a quarantine", grant.1, token)?;
+    require_increase("a handoff during a quarantine", released_token, token)?;
     require_quarantine(&bob, &Key::new("other")).await
 }
 

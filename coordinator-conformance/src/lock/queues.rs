@@ -139,7 +139,8 @@ pub(super) async fn a_turn_that_is_not_taken_passes_on(lab: &Locks) -> Verdict {
         Ok::<_, Stop>(())
     };
     let ahead = async {
-        tokio::join!(first_idle, second_idle).1?;
+        let (_, second_outcome) = tokio::join!(first_idle, second_idle);
+        second_outcome?;
         pending::<Verdict>().await
     };
     let others = async {

@@ -88,32 +88,34 @@ impl Transition<'_> {
     fn is_legal(&self, shard: ShardId, from: &Slot, to: &Slot) -> bool {
         let before = from.owner().and_then(|index| self.previous.member(index));
         let after = to.owner().and_then(|index| self.next.member(index));
-        let gone = || self.owner_has_stopped(shard, from, before);
+        let has_stopped = || self.owner_has_stopped(shard, from, before);
+        let can_change_owner = || has_stopped() && self.is_live(after);
+        let is_new_grant = |token: Epoch| self.is_fresh(token) && can_change_owner();
         match (from, to) {
             (Slot::Free { .. }, Slot::Free { .. }) => true,
             (Slot::Free { .. }, Slot::Owned { token, .. }) => {
                 self.is_fresh(*token) && self.is_live(after)
             }
             (Slot::Free { .. }, Slot::Revoking { .. }) => false,
-            (Slot::Owned { token, .. }, Slot::Owned { token: now, .. }) => {
-                let is_back = || {
+            (Slot::Owned { token, .. }, Slot::Owned { token: next_token, .. }) => {
+                // In the dense layout, a member that rejoins may reclaim its shard.
+                let is_reclaimed = || {
                     let same_name = before.map(MemberKey::id) == after.map(MemberKey::id);
-                    self.next.layout == Layout::Dense && same_name && gone() && self.is_live(after)
+                    self.next.layout == Layout::Dense && same_name && can_change_owner()
                 };
-                (token == now && (before == after || is_back()))
-                    || (self.is_fresh(*now) && gone() && self.is_live(after))
+                let keeps_grant = token == next_token && (before == after || is_reclaimed());
+                keeps_grant || is_new_grant(*next_token)
             }
-            (Slot::Owned { token, .. }, Slot::Revoking { token: now, since, .. }) => {
-                before == after && token == now && self.is_fresh(*since) && self.is_live(before)
+            (Slot::Owned { token, .. }, Slot::Revoking { token: next_token, since, .. }) => {
+                let same_grant = before == after && token == next_token;
+                same_grant && self.is_fresh(*since) && self.is_live(before)
             }
-            (Slot::Owned { .. } | Slot::Revoking { .. }, Slot::Free { .. }) => gone(),
-            (Slot::Revoking { .. }, Slot::Owned { token, .. }) => {
-                self.is_fresh(*token) && gone() && self.is_live(after)
-            }
+            (Slot::Owned { .. } | Slot::Revoking { .. }, Slot::Free { .. }) => has_stopped(),
+            (Slot::Revoking { .. }, Slot::Owned { token, .. }) => is_new_grant(*token),
             (
                 Slot::Revoking { token, since, .. },
-                Slot::Revoking { token: now, since: still, .. },
-            ) => before == after && token == now && since == still,
+                Slot::Revoking { token: next_token, since: next_since, .. },
+            ) => before == after && token == next_token && since == next_since,
         }
     }
 
@@ -152,6 +154,7 @@ impl Transition<'_> {
             || self.acked(shard, from, owner)
     }
 
+    /// Returns whether the owner has seen the revocation and finished draining the shard.
     fn acked(&self, shard: ShardId, from: &Slot, owner: &MemberLife) -> bool {
         let Slot::Revoking { since, .. } = from else {
             return false;

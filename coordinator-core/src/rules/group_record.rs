@@ -89,11 +89,11 @@ impl GroupRecord {
             return HeartbeatOutcome::Expired;
         }
         if beat.beat > record.beat {
-            let (profile, report) = record.apply(beat, now);
-            if profile {
+            let changed = record.apply(beat, now);
+            if changed.profile {
                 bump(&mut self.members_version);
             }
-            if report {
+            if changed.report {
                 bump(&mut self.reports_version);
             }
         }

@@ -30,6 +30,12 @@ pub(super) struct MemberRecord {
     unknown: Unknown,
 }
 
+/// The parts of a record that a heartbeat changed.
+pub(super) struct Changed {
+    pub(super) profile: bool,
+    pub(super) report: bool,
+}
+
 /// How an incarnation ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Tombstone {
@@ -96,8 +102,8 @@ impl MemberRecord {
         }
     }
 
-    /// Applies a heartbeat and returns `(profile_changed, report_changed)`.
-    pub(super) fn apply(&mut self, beat: &Heartbeat, now: Moment) -> (bool, bool) {
+    /// Applies a heartbeat and returns what it changed.
+    pub(super) fn apply(&mut self, beat: &Heartbeat, now: Moment) -> Changed {
         self.beat = beat.beat;
         self.ttl = beat.ttl;
         self.expires = now + beat.ttl;
@@ -110,7 +116,7 @@ impl MemberRecord {
         }
         let profile_changed = beat.profile.as_ref().is_some_and(|new| self.profile.set(new));
         let report_changed = self.report.set(&report);
-        (profile_changed, report_changed)
+        Changed { profile: profile_changed, report: report_changed }
     }
 
     /// Returns the keyspaces that this incarnation serves, or served until it drained.

@@ -186,14 +186,15 @@ impl<'a> Quotas<'a> {
             self.settled[*member] = whole;
             left -= whole;
             let above = self.held[*member].saturating_sub(whole);
-            remainders.push((Reverse(share % total), Reverse(above), *member));
+            let rank = (Reverse(share % total), Reverse(above));
+            remainders.push((rank, *member));
         }
         remainders.sort_unstable();
-        for equals in remainders.chunk_by(|one, other| (one.0, one.1) == (other.0, other.1)) {
+        for equals in remainders.chunk_by(|(rank, _), (next_rank, _)| rank == next_rank) {
             if left == 0 {
                 return;
             }
-            left -= self.round_up(left, equals.iter().map(|(.., member)| *member));
+            left -= self.round_up(left, equals.iter().map(|(_, member)| *member));
         }
     }
 
@@ -211,7 +212,8 @@ impl<'a> Quotas<'a> {
         // Each zone's shard count and tied members.
         let mut zones: BTreeMap<Option<&str>, (usize, VecDeque<usize>)> = BTreeMap::new();
         for member in equals {
-            zones.entry(self.zone(member)).or_default().1.push_back(member);
+            let (_, tied) = zones.entry(self.zone(member)).or_default();
+            tied.push_back(member);
         }
         for (member, quota) in self.settled.iter().enumerate() {
             if let Some((shards, _)) = zones.get_mut(&self.zone(member)) {

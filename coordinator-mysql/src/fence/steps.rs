@@ -32,8 +32,8 @@ pub(super) fn fence<'f>(
             fencing.require_transaction().await?;
             fencing.require_primary(store).await?;
             match Address::of_shard_key(&lease.key) {
-                Some((assignment, address)) => {
-                    fencing.claim_shard(&assignment, &address, save).await
+                Some(shard) => {
+                    fencing.claim_shard(&shard.assignment, &shard.checkpoint, save).await
                 }
                 None if save.is_some() => Err(fencing.no_row()),
                 None => fencing.lock_fence().await.map(|()| None),

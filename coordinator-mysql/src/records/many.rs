@@ -110,9 +110,9 @@ pub(super) async fn replace_many(
     if !is_complete {
         let unlocked = find_replaced(&pool, &included).await.map_err(StoreError::indeterminate)?;
         // Otherwise, a row holds an identical write from another batch, which may not be durable yet.
-        let replaced = unlocked.iter().filter(|(_, is_replaced)| *is_replaced).count();
+        let replaced = unlocked.iter().filter(|row| row.is_replaced).count();
         let are_ours = (replaced as u64) < matched;
-        for (position, is_replaced) in unlocked {
+        for UnlockedRow { position, is_replaced } in unlocked {
             if let Some(result) = results.get_mut(position) {
                 *result = Ok(is_replaced && are_ours);
             }
@@ -155,11 +155,17 @@ fn update(replacements: &[(usize, &Replacement)], generation: u64) -> Statement 
     ))
 }
 
-/// Returns the position of each row that isn't locked, and whether it holds its replacement.
+struct UnlockedRow {
+    /// The row's position in the batch.
+    position: usize,
+    is_replaced: bool,
+}
+
+/// Returns each row that isn't locked, and whether it holds its replacement.
 async fn find_replaced(
     pool: &Arc<Pool>,
     replacements: &[(usize, &Replacement)],
-) -> StoreResult<Vec<(usize, bool)>> {
+) -> StoreResult<Vec<UnlockedRow>> {
     let row = |(position, replacement): &(usize, &Replacement)| {
         let Replacement { id, revision, generation, body, .. } = replacement;
         format!("{position},{id},{revision},{generation},{}", Hex(body))
@@ -174,7 +180,7 @@ async fn find_replaced(
     let mut found = Vec::new();
     for row in pool.read(select).await? {
         let position = row.number(0)?.try_into().map_err(StoreError::rejected)?;
-        found.push((position, row.number(1)? == 1));
+        found.push(UnlockedRow { position, is_replaced: row.number(1)? == 1 });
     }
     Ok(found)
 }

@@ -104,7 +104,7 @@ async fn authenticate(
             [MORE_DATA, SEND_PASSWORD] => packet.reply(password.clone()).write(server).await?,
             [SWITCH_PLUGIN, plugin @ ..]
                 if plugin.starts_with(SHA256_PLUGIN)
-                    || settings.allows_cleartext && plugin.starts_with(CLEARTEXT_PLUGIN) =>
+                    || (settings.allows_cleartext && plugin.starts_with(CLEARTEXT_PLUGIN)) =>
             {
                 packet.reply(password.clone()).write(server).await?;
             }

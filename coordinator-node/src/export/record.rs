@@ -115,7 +115,8 @@ impl Record {
     }
 
     pub(super) fn name(&self) -> &str {
-        self.key().1
+        let (_section, name, _shard) = self.key();
+        name
     }
 
     /// Returns whether the record belongs in an assignment store. Those come first in a file.

@@ -121,7 +121,7 @@ pub(super) async fn run(import: &Import<'_>) -> Result<()> {
         highest: floor,
         keyspaces: BTreeSet::new(),
         digest: 0,
-        epochs: Vec::new(),
+        written: Vec::new(),
     };
     let (definitions, _) = reading::assignments(store).await?;
     replacement.write_checkpoints(&definitions).await?;
@@ -142,7 +142,13 @@ struct Replacement<'a> {
     keyspaces: BTreeSet<Keyspace>,
     /// The sum of the checkpoints' hashes.
     digest: u64,
-    epochs: Vec<(Group, Keyspace, Epoch)>,
+    written: Vec<WrittenDocument>,
+}
+
+struct WrittenDocument {
+    group: Group,
+    keyspace: Keyspace,
+    epoch: Epoch,
 }
 
 impl Replacement<'_> {
@@ -249,7 +255,7 @@ impl Replacement<'_> {
             swap.ended.clone_from(&ended);
             match store.call(|| store.assignments.swap(&swap), AssignmentError::kind).await? {
                 Swapped::Stored(epoch) => {
-                    self.epochs.push((group, keyspace, epoch));
+                    self.written.push(WrittenDocument { group, keyspace, epoch });
                     return Ok(());
                 }
                 // The last planner's token is ahead of the clock.
@@ -285,7 +291,7 @@ impl Replacement<'_> {
         if digest != self.digest {
             return Err(store.changed());
         }
-        for (group, keyspace, epoch) in &self.epochs {
+        for WrittenDocument { group, keyspace, epoch } in &self.written {
             let stored = store.document(group, keyspace).await?;
             if stored.is_none_or(|stored| stored.epoch != *epoch) {
                 return Err(store.changed());

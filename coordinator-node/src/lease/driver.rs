@@ -81,9 +81,13 @@ pub(crate) fn campaign(
     }
 }
 
-/// A request ID, its response, and the transaction that it waited for, if any. The response is `None`
-/// if the request timed out.
-type Reply = (u64, Option<Result<Response, LockError>>, Option<Blocked>);
+struct Reply {
+    request: u64,
+    /// `None` if the request timed out.
+    response: Option<Result<Response, LockError>>,
+    /// The transaction that the request waited for, if any.
+    blocked: Option<Blocked>,
+}
 
 struct Response {
     event: Event,
@@ -286,7 +290,7 @@ impl Driver {
         self.withdraw.run_until_cancelled(released).await.is_some()
     }
 
-    fn handle_reply(&mut self, (request, response, blocked): Reply) {
+    fn handle_reply(&mut self, Reply { request, response, blocked }: Reply) {
         if let Some(response) = &response {
             self.context.logins.observe(Request::Lease, response);
         }

@@ -169,9 +169,11 @@ async fn request(
 ) -> Result<()> {
     let is_needed = |other: &Restart| {
         let is_fenced = |slot| grants.get(slot).is_some_and(|token| *token < other.fence);
-        other.keyspace != restart.keyspace
-            || other.fence > restart.fence
-            || other.fence < restart.fence && other.slots.iter().any(is_fenced)
+        if other.keyspace != restart.keyspace || other.fence > restart.fence {
+            return true;
+        }
+        let is_earlier = other.fence < restart.fence;
+        is_earlier && other.slots.iter().any(is_fenced)
     };
     store
         .update_record(|stored| {

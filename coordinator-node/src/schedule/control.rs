@@ -75,7 +75,8 @@ fn forget_origin(rows: &mut BTreeMap<String, Origin>, name: &str, now: Timestamp
     }
     rows.retain(|_, row| {
         let is_recent = row.retired.is_some_and(|at| now < later(at, SUCCESSOR_RETENTION));
-        !row.is_removed || row.successor.is_some() && is_recent
+        let was_recently_replaced = row.successor.is_some() && is_recent;
+        !row.is_removed || was_recently_replaced
     });
 }
 
@@ -122,7 +123,7 @@ impl Operator {
         Precompiled::new(async move {
             let context = self.context();
             let group = self.group();
-            let (store, locks) = parts(context)?;
+            let Stores { checkpoints: store, locks } = required_stores(context)?;
             let prefix = Key::scoped(group, "election", PREFIX);
             let mut leaders = BTreeMap::new();
             for (key, holder) in locks.holders(&prefix).await.map_err(store_error)? {
@@ -324,7 +325,7 @@ impl ScheduleControl {
 
     /// Returns `false` if a new leader has loaded the record since it had this fence.
     async fn clear_record(&self, fence: FencingToken) -> Result<bool, ScheduleError> {
-        let (store, _) = parts(&self.context)?;
+        let store = required_stores(&self.context)?.checkpoints;
         let cleared =
             StoredCheckpoint { fence: FencingToken::new(fence.get() + 1), position: None };
         store
@@ -344,7 +345,8 @@ impl ScheduleControl {
             // in progress both before and after we see that its term has ended.
             while is_abandoned(&record, leader.as_ref()) {
                 leader = self.leader().await?;
-                let before = std::mem::replace(&mut record, self.read().await?.0);
+                let (latest, _) = self.read().await?;
+                let before = std::mem::replace(&mut record, latest);
                 if before == record {
                     break;
                 }
@@ -375,7 +377,7 @@ impl ScheduleControl {
         &self,
         change: impl Fn(&mut BTreeMap<String, R>) -> T,
     ) -> Result<T, ScheduleError> {
-        let (store, _) = parts(&self.context)?;
+        let store = required_stores(&self.context)?.checkpoints;
         let group = &self.context.group;
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
         loop {
@@ -391,7 +393,7 @@ impl ScheduleControl {
     /// Returns the record and its fence.
     fn read(&self) -> Precompiled<'_, Result<(Record, FencingToken), ScheduleError>> {
         Precompiled::new(async move {
-            let (store, _) = parts(&self.context)?;
+            let store = required_stores(&self.context)?.checkpoints;
             let stored = store
                 .peek(&self.context.group, &self.keyspace(), SHARD)
                 .await
@@ -408,19 +410,19 @@ impl ScheduleControl {
 
     /// Returns this schedule's row in a table.
     async fn row<R: Row>(&self) -> Result<Option<R>, ScheduleError> {
-        let (store, _) = parts(&self.context)?;
+        let store = required_stores(&self.context)?.checkpoints;
         Table::read_row(store, &self.context.group, &self.name).await.map_err(store_error)
     }
 
     async fn leader(&self) -> Result<Option<Holder>, ScheduleError> {
         let key = Key::scoped(&self.context.group, "election", self.keyspace().as_str());
-        let (_, locks) = parts(&self.context)?;
+        let locks = required_stores(&self.context)?.locks;
         locks.holder(&key).await.map_err(store_error)
     }
 
     fn view(&self) -> Precompiled<'_, Result<View, ScheduleError>> {
         Precompiled::new(async move {
-            let (store, _) = parts(&self.context)?;
+            let store = required_stores(&self.context)?.checkpoints;
             let reading = Reading::read(&self.context, store).await.map_err(store_error)?;
             Ok(reading.view(&self.name))
         })
@@ -431,10 +433,16 @@ impl ScheduleControl {
     }
 }
 
-fn parts(context: &Context) -> Result<(&dyn CheckpointStore, &dyn LockBackend), ScheduleError> {
+struct Stores<'a> {
+    checkpoints: &'a dyn CheckpointStore,
+    locks: &'a dyn LockBackend,
+}
+
+/// Returns the stores that schedules need, or an error if the backend lacks either one.
+fn required_stores(context: &Context) -> Result<Stores<'_>, ScheduleError> {
     let backend = &context.backend;
     match (backend.checkpoints.as_deref(), backend.locks.as_deref()) {
-        (Some(checkpoints), Some(locks)) => Ok((checkpoints, locks)),
+        (Some(checkpoints), Some(locks)) => Ok(Stores { checkpoints, locks }),
         _ => Err(store_error("schedules need a backend with locks and checkpoints")),
     }
 }

@@ -211,11 +211,12 @@ impl FailingWork {
         // If a shared dependency is down, moving work would only pile it onto one member.
         let tolerated = (state.failures.len() / 2).max(1);
         let has_candidate = members.iter().any(|member| {
-            member.instance != self.context.instance
-                && member.profile.weight > 0
-                && member.profile.keyspaces.contains(&self.keyspace)
-                && !tried.contains(&member.instance)
-                && totals.get(&member.instance).is_none_or(|total| *total <= tolerated)
+            let is_untried =
+                member.instance != self.context.instance && !tried.contains(&member.instance);
+            let accepts_work =
+                member.profile.weight > 0 && member.profile.keyspaces.contains(&self.keyspace);
+            let is_healthy = totals.get(&member.instance).is_none_or(|total| *total <= tolerated);
+            is_untried && accepts_work && is_healthy
         });
         has_candidate
             && tried.len() < MAX_MEMBERS_TRIED

@@ -107,8 +107,8 @@ async fn run(shared: Arc<Shared>, connections: Weak<Connections>) {
 async fn read(connections: &Connections, subjects: &[Subject]) -> Result<Vec<Reading>, StoreError> {
     let parameters: [&dyn Param; _] = [
         &column(subjects, |subject| subject.id()),
-        &column(subjects, |subject| subject.claim().0),
-        &column(subjects, |subject| subject.claim().1),
+        &column(subjects, |subject| subject.claim().instance),
+        &column(subjects, |subject| subject.claim().attempt),
     ];
     let mut readings = vec![Reading::default(); subjects.len()];
     for row in connections.call(POLL, &parameters).await? {

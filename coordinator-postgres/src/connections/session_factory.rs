@@ -44,16 +44,25 @@ pub(crate) fn options_without_idle_limit(config: &PostgresConfig) -> SessionOpti
     SessionOptions { idle: Duration::ZERO, ..options(config) }
 }
 
+/// A control session that has only logged in.
+pub(crate) struct DialedControl {
+    pub(crate) session: Session,
+    /// Whether a pooler rejected the startup options.
+    pub(crate) options_refused: bool,
+}
+
 /// Connects with startup options that override the role and database defaults. If a pooler rejects
-/// them, connects without them and returns `true` with the session.
+/// them, connects without them.
 pub(crate) async fn dial_control(
     target: &Target,
     config: &PostgresConfig,
-) -> Result<(Session, bool), ConnectError> {
+) -> Result<DialedControl, ConnectError> {
     let dial = |options| Box::pin(target.dial(options));
     match dial(Some(options_without_idle_limit(config))).await {
-        Err(ConnectError::Pooler { .. }) => Ok((dial(None).await?, true)),
-        dialed => Ok((dialed?, false)),
+        Err(ConnectError::Pooler { .. }) => {
+            Ok(DialedControl { session: dial(None).await?, options_refused: true })
+        }
+        dialed => Ok(DialedControl { session: dialed?, options_refused: false }),
     }
 }
 
@@ -88,7 +97,7 @@ impl SessionFactory {
     /// Opens the first control session, and migrates the schema. While the server checks its data,
     /// also opens the connection for [`first_listener`](Self::first_listener).
     pub(super) async fn first_control(&self) -> Result<(Session, Option<Dialed>), ConnectError> {
-        let (session, _) = dial_control(&self.target, &self.config).await?;
+        let session = dial_control(&self.target, &self.config).await?.session;
         let handshake = server_info::handshake(&session, &self.target);
         let server_info = self.with_setup_timeout(handshake).await?;
         if server_info.is_standby {
@@ -110,7 +119,7 @@ impl SessionFactory {
 
     /// Opens a session for requests to a closed backend. It is never part of a liveness proof.
     pub(super) async fn temporary_control(&self) -> Result<Session, ConnectError> {
-        let (session, _) = dial_control(&self.target, &self.config).await?;
+        let session = dial_control(&self.target, &self.config).await?.session;
         self.with_setup_timeout(async {
             server_info::handshake(&session, &self.target).await?;
             server_info::read_identity(&session, &self.schema, &self.config, &self.data_check).await
@@ -127,7 +136,7 @@ impl SessionFactory {
         };
         let session = match spare.filter(is_suitable) {
             Some(spare) => spare,
-            None => dial_control(&self.target, &self.config).await?.0,
+            None => dial_control(&self.target, &self.config).await?.session,
         };
         let setup = async {
             let handshake = server_info::handshake(&session, &self.target);
@@ -346,7 +355,7 @@ impl Dialer for ControlDialer {
     }
 
     fn session_started(&self, session: &Arc<Session>) {
-        let (_, control_sessions) = self.0.target.current_host();
+        let control_sessions = self.0.target.current_host().control_sessions;
         if control_sessions == 1 && !self.0.config.defers_warm_up {
             return; // `Connections::connect` warms up the first session.
         }

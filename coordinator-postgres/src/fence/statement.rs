@@ -86,7 +86,7 @@ impl FenceStatement {
     }
 
     fn calling(lease: &Lease, function: &str) -> Result<Self, FenceError> {
-        let (cluster, database, schema) =
+        let Location { cluster, database, schema } =
             location(&lease.store).ok_or_else(|| FenceError::OtherStore {
                 lease: lease.store.clone(),
                 found: "the lease was not granted by Postgres".to_owned(),
@@ -102,9 +102,15 @@ impl FenceStatement {
     }
 }
 
+struct Location<'a> {
+    cluster: &'a str,
+    database: &'a str,
+    schema: Schema,
+}
+
 /// Parses a store ID of the form `postgres:cluster/database/schema`.
-fn location(store: &StoreId) -> Option<(&str, &str, Schema)> {
+fn location(store: &StoreId) -> Option<Location<'_>> {
     let (cluster, rest) = store.as_str().strip_prefix("postgres:")?.split_once('/')?;
     let (database, schema) = rest.rsplit_once('/')?;
-    Some((cluster, database, Schema::new(schema).ok()?))
+    Some(Location { cluster, database, schema: Schema::new(schema).ok()? })
 }

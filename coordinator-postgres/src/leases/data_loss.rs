@@ -21,10 +21,15 @@ const PROMISE_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct LossDetector {
-    /// When the last check started, and whether the store was in quarantine.
-    last: tokio::sync::Mutex<Option<(Instant, bool)>>,
+    last: tokio::sync::Mutex<Option<LastCheck>>,
     _poll: Option<AbortOnDropHandle<()>>,
     _verify_promise: AbortOnDropHandle<()>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct LastCheck {
+    started_at: Instant,
+    is_quarantined: bool,
 }
 
 impl LossDetector {
@@ -43,14 +48,14 @@ impl LossDetector {
     pub(super) async fn check(&self, connections: &Connections) -> bool {
         let requested_at = Instant::now();
         let mut last = self.last.lock().await;
-        if let Some((started_at, is_quarantined)) = *last
+        if let Some(LastCheck { started_at, is_quarantined }) = *last
             && started_at > requested_at
         {
             return is_quarantined;
         }
         let started_at = Instant::now();
         let is_quarantined = run(connections, connections.data_check.begin()).await;
-        *last = Some((started_at, is_quarantined));
+        *last = Some(LastCheck { started_at, is_quarantined });
         is_quarantined
     }
 }

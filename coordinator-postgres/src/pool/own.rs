@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{BEGIN, RESPONSE_TIMEOUT, timeout_error};
 use crate::error::ConnectError;
 use crate::query::{PortableParam, QueryError, Row, typed};
-use crate::session::{SILENT, Session, SessionOptions, Target};
+use crate::session::{CurrentHost, SILENT, Session, SessionOptions, Target};
 use crate::store_error::{ErrorWithAdvice, StoreError, is_from_standby, kind_of_error};
 
 /// The pool size, and the timeout for acquiring a session.
@@ -156,7 +156,7 @@ struct PooledSession {
     session: Session,
     prepared: BTreeMap<String, Statement>,
     /// The value of [`Target::current_host`] when the session was opened.
-    host: (usize, usize),
+    host: CurrentHost,
     opened_at: Instant,
     /// `None` while the session is in use.
     idle_since: Option<Instant>,

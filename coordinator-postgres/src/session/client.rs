@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Error, Row, SimpleQueryMessage, Statement};
 
-use super::orphans::SessionId;
+use super::id::SessionId;
 use crate::pgpool::on_primary;
 
 /// How much of a statement `pg_stat_activity` shows, with the default `track_activity_query_size`.

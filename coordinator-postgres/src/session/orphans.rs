@@ -12,6 +12,7 @@ use tokio_postgres::Error;
 use tracing::debug;
 
 use super::client::Client;
+use super::id::SessionId;
 
 /// The maximum number of closed sessions tracked between reconnects.
 const MAX_ORPHANS: usize = 32;
@@ -19,35 +20,6 @@ const MAX_ORPHANS: usize = 32;
 /// Only matches blocked processes, because a pooler could hand any other process to the application
 /// at any time.
 const IS_BLOCKED: &str = "(wait_event = 'SyncRep' or wait_event_type = 'Lock')";
-
-/// A random session identifier.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct SessionId(u64);
-
-impl SessionId {
-    pub(super) fn random() -> Self {
-        Self(rand::random())
-    }
-
-    pub(super) fn text(self) -> String {
-        format!("{:016x}", self.0)
-    }
-
-    /// Appends the comment that identifies this session. The version tells the SQL function
-    /// `caller_checks_writes` that this process takes part in I10.
-    pub(super) fn tag(self, statement: &str) -> String {
-        format!("{statement} {}", self.comment())
-    }
-
-    pub(super) fn comment(self) -> String {
-        format!("/* coordinator v4 {:016x} */", self.0)
-    }
-
-    /// Returns a `like` pattern for this session's statements, including truncated ones.
-    pub(super) fn pattern(self) -> String {
-        format!("%{}%", self.comment())
-    }
-}
 
 /// Sessions that were closed while a statement may have been running.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::client::Client;
-use super::orphans::SessionId;
+use super::id::SessionId;
 use crate::query::typed;
 
 /// Controls how often a running statement checks that the client is still connected. Windows

@@ -21,8 +21,9 @@ use super::backend_pid::backend_pid;
 use super::dial_error::{
     connect_error, lacks_entry, rejects_certificate, without_database, worse_of,
 };
+use super::id::SessionId;
 use super::login::{LoginFailure, credential_sources};
-use super::orphans::{Orphans, SessionId};
+use super::orphans::Orphans;
 use super::race::race;
 use super::socket::{ConnectedSocket, HostAddress};
 use super::startup::{CHECK_INTERVAL, SessionOptions, startup_options};
@@ -30,6 +31,16 @@ use super::startup::{CHECK_INTERVAL, SessionOptions, startup_options};
 use super::tls;
 use super::url::ConnectionParams;
 use crate::error::ConnectError;
+
+/// Identifies the server that new sessions connect to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CurrentHost {
+    /// The index of the last working host, initially 0.
+    index: usize,
+    /// The number of control sessions so far. It matters because a hostname can resolve to a
+    /// different server on each reconnect.
+    pub(crate) control_sessions: usize,
+}
 
 /// Everything needed to open a session.
 #[derive(Debug, Clone)]
@@ -89,12 +100,9 @@ impl Target {
         })
     }
 
-    /// Returns the index of the last working host (initially 0) and the number of control sessions
-    /// so far. The count matters because a hostname can resolve to a different server on each
-    /// reconnect.
-    pub(crate) fn current_host(&self) -> (usize, usize) {
+    pub(crate) fn current_host(&self) -> CurrentHost {
         let control_sessions = self.control_sessions.load(Ordering::Relaxed);
-        (self.last_host.load(Ordering::Relaxed), control_sessions)
+        CurrentHost { index: self.last_host.load(Ordering::Relaxed), control_sessions }
     }
 
     /// Returns a copy that only connects to the host at `index`.

@@ -45,30 +45,42 @@ const CONNECT_ADVICE: [(&str, &str); 3] = [
     ),
 ];
 
-/// Classifies an error reply. Returns the error and whether to close the connection, or `None` if
-/// the code isn't recognized.
+/// A command's error, and its effect on the connection.
+#[derive(Debug)]
+pub(super) struct ClassifiedError {
+    pub(super) error: StoreError,
+    /// Whether the connection must be closed.
+    pub(super) is_broken: bool,
+}
+
+/// Classifies an error reply. Returns `None` if the code isn't recognized.
 pub(super) fn classify(
     code: &str,
     detail: &str,
     full_error: &dyn fmt::Display,
-) -> Option<(StoreError, bool)> {
+) -> Option<ClassifiedError> {
     if code == "ERR" && INTERRUPTIONS.iter().any(|part| detail.contains(part)) {
-        return Some((StoreError::indeterminate(full_error.to_string()), false));
+        let error = StoreError::indeterminate(full_error.to_string());
+        return Some(ClassifiedError { error, is_broken: false });
     }
     let (code, detail) = script_error(detail).unwrap_or((code, detail));
     if let Some(redirect) = redirect(code, detail) {
-        return Some((StoreError::unavailable(redirect), false));
+        return Some(ClassifiedError {
+            error: StoreError::unavailable(redirect),
+            is_broken: false,
+        });
     }
     if code == "OTHERTTL" {
         let stored = OtherMaxTtl(detail.to_owned());
-        return Some((StoreError::rejected(stored), false));
+        return Some(ClassifiedError { error: StoreError::rejected(stored), is_broken: false });
     }
     // Managed services may revoke a session when its token expires. Reconnect to log in again.
     if matches!(code, "WRONGPASS" | "NOAUTH") {
-        return Some((StoreError::unavailable(LoginRefused::new(full_error.to_string())), true));
+        let error = StoreError::unavailable(LoginRefused::new(full_error.to_string()));
+        return Some(ClassifiedError { error, is_broken: true });
     }
     if is_denial(code, detail) {
-        return Some((denied(full_error.to_string()), false));
+        return Some(ClassifiedError { error: denied(full_error.to_string()), is_broken: false });
     }
 
     let is_match = |known: &str| known == code || detail.starts_with(known);
@@ -77,7 +89,7 @@ pub(super) fn classify(
     let is_broken = code == "READONLY";
     let message = full_error.to_string();
     let error = StoreError::unavailable(format!("{}; {advice}", message.trim_end_matches('.')));
-    Some((error, is_broken))
+    Some(ClassifiedError { error, is_broken })
 }
 
 /// Extracts the code and message of an error raised inside a script. Before Redis 7, they are
@@ -111,13 +123,13 @@ fn redirect(code: &str, detail: &str) -> Option<Redirect> {
 /// Returns whether this is an authentication or ACL error. Inside scripts, Redis before 7.4 reports
 /// these without an error code.
 fn is_denial(code: &str, detail: &str) -> bool {
-    is_refusal(code)
+    is_auth_code(code)
         || detail.starts_with("The user executing the script can't")
         || detail.starts_with("user executing the script can't")
         || detail.starts_with("ACL failure in script")
 }
 
-fn is_refusal(code: &str) -> bool {
+fn is_auth_code(code: &str) -> bool {
     matches!(code, "WRONGPASS" | "NOAUTH" | "NOPERM")
 }
 
@@ -128,10 +140,10 @@ pub(super) fn connect_error(
     detail: &str,
     source: BoxError,
 ) -> ConnectError {
-    if is_refusal(code) {
+    if is_auth_code(code) {
         return ConnectError::Refused { host, source };
     }
-    if let Some((error, _)) = classify(code, detail, &source)
+    if let Some(ClassifiedError { error, .. }) = classify(code, detail, &source)
         && error.kind() == ErrorKind::Unavailable
     {
         return ConnectError::Unusable { host, source: error.into_cause() };
@@ -261,7 +273,8 @@ mod tests {
             "Error running script (call to f_7ea1): @user_script:1: @user_script: 1: Lua script \
              attempted to access a key while the cluster is down",
         ] {
-            let (error, is_broken) = classify("ERR", detail, &detail).expect(detail);
+            let ClassifiedError { error, is_broken } =
+                classify("ERR", detail, &detail).expect(detail);
             assert_eq!((error.kind(), is_broken), (ErrorKind::Indeterminate, false));
         }
     }
@@ -281,9 +294,10 @@ mod tests {
             let (code, detail) = message.split_once(' ').expect("a code");
             let old = before_7(&format!("-{message}"));
             for (code, detail) in [(code, detail), ("ERR", &old)] {
-                let (error, ends) = classify(code, detail, &message).expect(message);
+                let ClassifiedError { error, is_broken } =
+                    classify(code, detail, &message).expect(message);
                 assert_eq!(error.kind(), ErrorKind::Unavailable, "{message}");
-                assert_eq!(ends, message.starts_with("READONLY"), "{message}");
+                assert_eq!(is_broken, message.starts_with("READONLY"), "{message}");
             }
         }
         let denied = "The user executing the script can't run this command or subcommand";
@@ -292,7 +306,7 @@ mod tests {
         for message in [denied, by_valkey, &before_7(denied)] {
             let found = classify("ERR", message, &message);
             assert!(
-                matches!(&found, Some((error, false)) if is_denied(error)),
+                matches!(&found, Some(ClassifiedError { error, is_broken: false }) if is_denied(error)),
                 "{message}: {found:?}"
             );
         }

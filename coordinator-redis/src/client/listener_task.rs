@@ -119,14 +119,16 @@ impl<C: Connector> ListenerTask<C> {
 
     /// Returns `Ok` when the listener is dropped, or an error when the connection fails.
     async fn listen(&mut self, mut connection: Connection<C>) -> Result<(), StoreError> {
-        let mut ticks = interval(connection.0.probe_interval());
+        let (sink, _) = &connection;
+        let mut ticks = interval(sink.probe_interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut retries = interval(RETRY_DENIED_INTERVAL);
         retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.silences.mark_unchanged();
         loop {
+            let (_, stream) = &mut connection;
             tokio::select! {
-                forwarded = connection.1.forward(&self.events) => forwarded?,
+                forwarded = stream.forward(&self.events) => forwarded?,
                 command = self.commands.recv() => match command {
                     Some(command) => self.handle_command(&mut connection, command).await?,
                     None => return Ok(()),

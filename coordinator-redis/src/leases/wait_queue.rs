@@ -111,11 +111,7 @@ impl WaiterGuard {
             microseconds(poll_interval * 2 + MIN_POLL_INTERVAL).into(),
             self.connections.notifier.own_channel(),
         ];
-        Request {
-            tag: self.lease_keys.tag.clone(),
-            keys: self.lease_keys.without_index().to_vec(),
-            args,
-        }
+        Request { tag: self.lease_keys.tag.clone(), keys: self.lease_keys.without_index(), args }
     }
 
     async fn poll_queue(&self, args: Vec<Bytes>) -> Result<QueueStatus, StoreError> {

@@ -79,11 +79,11 @@ impl<F: Fleet> Chaos<F> {
         let hit = self.hit(fault, &name);
         self.count(fault, hit);
 
-        let (action, needs_repair) = describe(fault);
+        let action = describe(fault);
         let shards = counted(hit.shards, "shard");
         let events = counted(hit.unsaved, "unsaved event");
         self.world.log(Tone::Bad, format!("{name} {action}: {shards}, {events}"));
-        if needs_repair {
+        if needs_repair(fault) {
             let at = Instant::now() + planned.outage;
             self.repairs.push(Repair { at, name, fault });
         }
@@ -106,7 +106,7 @@ impl<F: Fleet> Chaos<F> {
     async fn find_victim(&mut self, target: Target) -> Option<String> {
         let deadline = Instant::now() + MAX_WAIT;
         loop {
-            let (busy, owning, live) = self.candidates(target);
+            let Candidates { busy, owning, live } = self.candidates(target);
             if let Some(name) = busy.choose(&mut self.random) {
                 return Some(name.clone());
             }
@@ -117,8 +117,7 @@ impl<F: Fleet> Chaos<F> {
         }
     }
 
-    /// Returns the nodes with unsaved events, the nodes with shards, and all live nodes.
-    fn candidates(&self, target: Target) -> (Vec<String>, Vec<String>, Vec<String>) {
+    fn candidates(&self, target: Target) -> Candidates {
         let record = self.world.record();
         let mut live = record.nodes_in(Phase::Live);
         let planner = record.planner.as_ref().map(|(name, _)| name);
@@ -128,7 +127,11 @@ impl<F: Fleet> Chaos<F> {
         let with = |wanted: fn(Hit) -> usize| {
             live.iter().filter(|name| wanted(record.observer.at_work(name)) > 0).cloned().collect()
         };
-        (with(|hit| hit.unsaved), with(|hit| hit.shards), live.clone())
+        Candidates {
+            busy: with(|hit| hit.unsaved),
+            owning: with(|hit| hit.shards),
+            live: live.clone(),
+        }
     }
 
     fn hit(&mut self, fault: Fault, name: &str) -> Hit {
@@ -153,14 +156,29 @@ impl<F: Fleet> Chaos<F> {
     }
 }
 
-/// Returns a description of the fault, and whether it needs repair.
-fn describe(fault: Fault) -> (&'static str, bool) {
+/// The nodes that a fault could hit.
+struct Candidates {
+    /// Nodes with unsaved events.
+    busy: Vec<String>,
+    /// Nodes with shards.
+    owning: Vec<String>,
+    live: Vec<String>,
+}
+
+fn needs_repair(fault: Fault) -> bool {
     match fault {
-        Fault::Join => ("started", false),
-        Fault::Leave => ("is leaving", false),
-        Fault::Crash => ("crashed", true),
-        Fault::Pause => ("paused", true),
-        Fault::Cut => ("disconnected", true),
+        Fault::Join | Fault::Leave => false,
+        Fault::Crash | Fault::Pause | Fault::Cut => true,
+    }
+}
+
+fn describe(fault: Fault) -> &'static str {
+    match fault {
+        Fault::Join => "started",
+        Fault::Leave => "is leaving",
+        Fault::Crash => "crashed",
+        Fault::Pause => "paused",
+        Fault::Cut => "disconnected",
     }
 }
 

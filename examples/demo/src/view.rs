@@ -19,14 +19,14 @@ use text::{Span, fill, panel, span};
 const HEADER: usize = 3;
 
 /// Terminals smaller than this show a text-only summary.
-const SMALL: (usize, usize) = (60, 14);
+const SMALL: Size = Size { width: 60, height: 14 };
 
 /// Terminals at least this large show the log next to the map, and a progress bar per shard.
-const LARGE: (usize, usize) = (130, 30);
+const LARGE: Size = Size { width: 130, height: 30 };
 
 /// Renders the state as lines of text that exactly fill `size`.
 pub(crate) fn draw(size: Size, state: &State) -> Vec<Line> {
-    let fits = |(width, height)| size.width >= width && size.height >= height;
+    let fits = |min: Size| size.width >= min.width && size.height >= min.height;
     let [_, body] = size.split_rows(HEADER);
     let lines = if fits(LARGE) {
         [header(size.width, state), large(body, state)].concat()

@@ -180,8 +180,7 @@ fn is_year(word: &str) -> bool {
 fn is_weekday(word: &str) -> bool {
     word.to_ascii_lowercase().split([',', '-', '/', '#']).all(|part| {
         let day = part.strip_suffix('l').unwrap_or(part);
-        matches!(part, "*" | "?" | "l")
-            || day.parse::<u32>().is_ok()
-            || day.len() >= 3 && WEEKDAYS.iter().any(|name| name.starts_with(day))
+        let is_name = day.len() >= 3 && WEEKDAYS.iter().any(|name| name.starts_with(day));
+        matches!(part, "*" | "?" | "l") || day.parse::<u32>().is_ok() || is_name
     })
 }

@@ -89,8 +89,8 @@ pub(super) fn command(job: &Job) -> Option<String> {
 
 /// Detects `NAME=value 0 3 * * * command`.
 fn precedes_job(value: &str) -> bool {
-    let rest = Line::parse(split_word(value).1);
-    matches!(rest, Ok(Line::Job { command, .. }) if !command.is_empty())
+    let (_, rest) = split_word(value);
+    matches!(Line::parse(rest), Ok(Line::Job { command, .. }) if !command.is_empty())
 }
 
 /// Detects an unescaped `%` in a date format, a URL or a quoted string.
@@ -98,10 +98,9 @@ fn is_truncated(job: &Job) -> bool {
     let last = job.command.words().pop().unwrap_or_default();
     let is_open = |quote| last.matches(quote).count() % 2 == 1 && !last.ends_with(['"', '\'']);
     let just_opened = matches!(last.trim_start_matches('+'), "\"" | "'");
-    !job.command.input.is_empty()
-        && (last.ends_with('+')
-            || last.contains("://")
-            || is_open('"')
-            || is_open('\'')
-            || just_opened)
+    let in_quotes = is_open('"') || is_open('\'') || just_opened;
+    let in_date_format = last.ends_with('+');
+    let in_url = last.contains("://");
+    let has_percent_sign = !job.command.input.is_empty();
+    has_percent_sign && (in_date_format || in_url || in_quotes)
 }

@@ -26,8 +26,15 @@ const ADOPTED: &str = "these settings apply to the next job, because the comment
 
 pub(super) struct Crontab {
     pub(super) jobs: Vec<Job>,
-    /// Messages by line number.
-    pub(super) diagnostics: BTreeSet<(usize, Severity, String)>,
+    pub(super) diagnostics: BTreeSet<Diagnostic>,
+}
+
+/// An error or warning. Diagnostics sort by line number.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Diagnostic {
+    pub(super) line: usize,
+    pub(super) severity: Severity,
+    pub(super) message: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,13 +81,19 @@ struct Parser<'a> {
     zone: Option<String>,
     /// Settings for the next job.
     annotation: Option<Annotation>,
-    /// Settings above a commented-out job, and that job's time and command.
-    disabled: Option<(Annotation, String, String)>,
+    disabled: Option<DisabledJob>,
     /// Warnings about ignored settings, by line. They only apply if a job follows directly.
     doubts: Vec<(usize, &'static str)>,
     jobs: BTreeMap<String, Job>,
-    diagnostics: BTreeSet<(usize, Severity, String)>,
+    diagnostics: BTreeSet<Diagnostic>,
     warned: BTreeSet<String>,
+}
+
+/// A commented-out job, and the settings above it.
+struct DisabledJob {
+    annotation: Annotation,
+    time: String,
+    command: String,
 }
 
 impl Parser<'_> {
@@ -100,7 +113,7 @@ impl Parser<'_> {
             }
             Line::Disabled { time, command } => {
                 if let Some(annotation) = self.annotation.take() {
-                    self.disabled = Some((annotation, time, command.into()));
+                    self.disabled = Some(DisabledJob { annotation, time, command: command.into() });
                 }
             }
             Line::Annotation(text) => {
@@ -117,7 +130,11 @@ impl Parser<'_> {
             Line::Job { fields, command } => {
                 let disabled_name = self.adopt_disabled(&time_of(&fields), command);
                 for (line, doubt) in self.doubts.drain(..) {
-                    self.diagnostics.insert((line, Severity::Warning, doubt.into()));
+                    self.diagnostics.insert(Diagnostic {
+                        line,
+                        severity: Severity::Warning,
+                        message: doubt.into(),
+                    });
                 }
                 let job = self.job(&fields, command, disabled_name)?;
                 self.lint(&job)?;
@@ -130,12 +147,13 @@ impl Parser<'_> {
     /// Applies a commented-out job's settings if that is an old version of this job. Any other job
     /// must not inherit its name, which is returned instead.
     fn adopt_disabled(&mut self, time: &str, command: &str) -> Option<String> {
-        let (mut annotation, old_time, old_command) = self.disabled.take()?;
+        let DisabledJob { mut annotation, time: old_time, command: old_command } =
+            self.disabled.take()?;
         let is_same_job = match (self.command(&old_command), self.command(command)) {
             (Ok(old), Ok(new)) => {
                 let label = old.wrapped_label();
-                old.words() == new.words()
-                    || label.is_some() && label == new.wrapped_label() && old_time == time
+                let same_program = label.is_some() && label == new.wrapped_label();
+                old.words() == new.words() || (same_program && old_time == time)
             }
             _ => false,
         };
@@ -287,11 +305,19 @@ impl Parser<'_> {
     }
 
     fn fail(&mut self, line: usize, error: &anyhow::Error) {
-        self.diagnostics.insert((line, Severity::Error, with_causes(error.as_ref())));
+        self.diagnostics.insert(Diagnostic {
+            line,
+            severity: Severity::Error,
+            message: with_causes(error.as_ref()),
+        });
     }
 
     fn warn(&mut self, message: String) {
-        self.diagnostics.insert((self.line, Severity::Warning, message));
+        self.diagnostics.insert(Diagnostic {
+            line: self.line,
+            severity: Severity::Warning,
+            message,
+        });
     }
 
     fn warn_once(&mut self, message: &str) {

@@ -4,7 +4,7 @@
 use coordinator_core::check_name;
 use coordinator_node::Calendar;
 
-use super::parser::{Crontab, Severity, parse};
+use super::parser::{Crontab, Diagnostic, Severity, parse};
 use crate::cron::detachment::attached;
 use crate::encoding::decode;
 use crate::exec::ScheduleOptions;
@@ -17,10 +17,12 @@ pub(crate) fn check(input: &[u8]) -> Option<()> {
     let is_system = input.len().is_multiple_of(8);
     let Crontab { jobs, diagnostics } = parse(&text, &ScheduleOptions::default(), is_system);
     let lines = 1..=text.lines().count();
-    for (line, _, message) in &diagnostics {
+    for Diagnostic { line, message, .. } in &diagnostics {
         assert!(lines.contains(line) && !message.contains('\n'), "{message}");
     }
-    if jobs.is_empty() || diagnostics.iter().any(|diagnostic| diagnostic.1 == Severity::Error) {
+    if jobs.is_empty()
+        || diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Error)
+    {
         return None;
     }
     // A file that passes `--check` must not fail when its schedules start.

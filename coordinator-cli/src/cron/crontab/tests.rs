@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use super::parser::{Severity, parse};
+use super::parser::{Diagnostic, Severity, parse};
 use crate::cron::job::Job;
 use crate::encoding::decode;
 use crate::exec::ScheduleOptions;
 
 fn messages(text: &str, severity: Severity) -> String {
     let all = parse(text, &ScheduleOptions::default(), false).diagnostics;
-    let matching = all.iter().filter(|it| it.1 == severity);
-    let lines: Vec<_> = matching.map(|(line, _, text)| format!("{line}: {text}")).collect();
+    let matching = all.iter().filter(|diagnostic| diagnostic.severity == severity);
+    let lines: Vec<_> =
+        matching.map(|Diagnostic { line, message, .. }| format!("{line}: {message}")).collect();
     lines.join("\n")
 }
 

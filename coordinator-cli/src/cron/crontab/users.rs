@@ -47,10 +47,11 @@ impl Users {
             return None;
         }
         // Names such as `node`, `mysql` and `backup` are common for both users and programs.
+        let precedes_path = || next.contains('/') && !job.can_execute(user);
         let is_column = user == "root"
             || matches!(next, "cd" | "." | "if")
             || job.can_execute(next)
-            || next.contains('/') && !job.can_execute(user);
+            || precedes_path();
         is_column.then_some(user)
     }
 }

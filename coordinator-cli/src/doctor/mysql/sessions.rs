@@ -125,8 +125,9 @@ impl Holders {
 
 impl Session {
     pub(super) fn is_waiting(&self) -> bool {
-        self.state.starts_with("Waiting for") && self.state.ends_with(" lock")
-            || self.is_waiting_for_flush()
+        let is_waiting_for_lock =
+            self.state.starts_with("Waiting for") && self.state.ends_with(" lock");
+        is_waiting_for_lock || self.is_waiting_for_flush()
     }
 
     pub(super) fn is_waiting_for_flush(&self) -> bool {
@@ -143,8 +144,9 @@ impl Session {
 
     /// Returns whether the statement takes a strong lock on the store's tables or the whole server.
     pub(super) fn is_disruptive(&self) -> bool {
-        matches!(self.keyword, Some("FLUSH" | "BACKUP"))
-            || self.mentions_store && self.keyword.is_some_and(is_maintenance)
+        let locks_server = matches!(self.keyword, Some("FLUSH" | "BACKUP"));
+        let locks_store = self.mentions_store && self.keyword.is_some_and(is_maintenance);
+        locks_server || locks_store
     }
 }
 

@@ -40,9 +40,11 @@ impl Holder {
     /// Postgres doesn't record when an xmin was taken, so the xmin's age is compared with the
     /// number of transactions since the `earlier` sample.
     fn is_stuck_since(&self, earlier: &Self) -> bool {
-        (&self.name, &self.xid) == (&earlier.name, &earlier.xid)
-            && earlier.is_suspect()
-            && (self.is_detached || self.age >= (self.age - earlier.age) * STUCK_INTERVALS)
+        let is_same_xmin = self.name == earlier.name && self.xid == earlier.xid;
+        if !is_same_xmin || !earlier.is_suspect() {
+            return false;
+        }
+        self.is_detached || self.age >= (self.age - earlier.age) * STUCK_INTERVALS
     }
 }
 

@@ -34,15 +34,15 @@ pub(crate) async fn run_member(
         launcher::raise_file_limit();
     }
 
-    let (code, received) = {
+    let Exit { code, signal: received } = {
         let shared = Shared::start();
         if let Some(address) = options.listen {
             shared.probes.listen(address)?;
         }
         let mut next_stop = async || next_stop(&mut signals, &shared, &role, options).await;
         tokio::select! {
-            signal = next_stop() => (None, Some(signal)),
-            () = shared.retirement.notified() => (None, None),
+            signal = next_stop() => Exit { code: None, signal: Some(signal) },
+            () = shared.retirement.notified() => Exit { code: None, signal: None },
             joined = Box::pin(join(target, options, &role)) => {
                 let (node, backend) = joined?;
                 shared.releaser.arm(target.url()?, &node, &backend, options.ttl);
@@ -77,12 +77,21 @@ pub(crate) async fn run_member(
     })
 }
 
-/// Returns the work's exit code, and the signal that stopped the member, if any.
+/// How a member ended.
+struct Exit {
+    /// The work's exit code, if it has one.
+    code: Option<u8>,
+    /// The signal that stopped the member, if any.
+    signal: Option<Signal>,
+}
+
+/// Runs `work` to its end, and starts shutdown on a stop signal. Ctrl-C during that shutdown
+/// abandons the work.
 async fn run_until_stopped(
     supervisor: &Supervisor,
     work: impl Future<Output = Outcome>,
     mut next_stop: impl AsyncFnMut() -> Signal,
-) -> anyhow::Result<(Option<u8>, Option<Signal>)> {
+) -> anyhow::Result<Exit> {
     let mut work = pin!(async {
         let outcome = unless_duplicate(supervisor, work).await;
         // The node logs shutdown errors itself.
@@ -95,7 +104,7 @@ async fn run_until_stopped(
         let signal = tokio::select! {
             biased;
             signal = next_stop() => signal,
-            outcome = &mut work => return Ok((outcome?, received)),
+            outcome = &mut work => return Ok(Exit { code: outcome?, signal: received }),
         };
         let is_first = received.replace(signal).is_none();
         if signal == Signal::SIGINT && is_first {
@@ -103,7 +112,7 @@ async fn run_until_stopped(
         } else if signal == Signal::SIGINT {
             let ttl = supervisor.options.ttl;
             warn!("exiting immediately; leases will expire within {ttl:?}");
-            return Ok((None, received));
+            return Ok(Exit { code: None, signal: received });
         }
         // Poll once, so that shutdown starts before the work runs again. Shutdown then continues in
         // the background.

@@ -93,7 +93,8 @@ impl Apply {
     }
 }
 
-fn each(moves: &Moves) -> impl Iterator<Item = (&str, &Work, [Option<&str>; 2])> {
+/// Returns each move's keyspace, work and `[from, to]` members.
+fn flatten_moves(moves: &Moves) -> impl Iterator<Item = (&str, &Work, [Option<&str>; 2])> {
     moves.iter().flat_map(|(keyspace, moves)| {
         moves.iter().map(move |planned| {
             let members = [&planned.from, &planned.to].map(|id| id.as_ref().map(MemberId::as_str));
@@ -103,7 +104,7 @@ fn each(moves: &Moves) -> impl Iterator<Item = (&str, &Work, [Option<&str>; 2])>
 }
 
 fn expected(moves: &Moves) -> Vec<ExpectedMove<'_>> {
-    each(moves)
+    flatten_moves(moves)
         .map(|(keyspace, work, [from, to])| ExpectedMove {
             work: WorkId::new(keyspace, work),
             from,
@@ -115,7 +116,7 @@ fn expected(moves: &Moves) -> Vec<ExpectedMove<'_>> {
 /// Returns one row for each pair of members in each keyspace.
 fn rows(moves: &Moves) -> impl Iterator<Item = [String; 5]> {
     let mut groups = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
-    for (keyspace, work, members) in each(moves) {
+    for (keyspace, work, members) in flatten_moves(moves) {
         let (shards, items) = groups.entry((keyspace, members)).or_default();
         match work {
             Work::Shard(shard) => shards.push(shard.get()),

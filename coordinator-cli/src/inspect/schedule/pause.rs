@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use coordinator_node::{Operator, ScheduleError, ScheduleReport, ScheduleStatus};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::inspect::fleet::none;
+use crate::inspect::fleet::group_has_no;
 use crate::inspect::output::{counted, note, print, warn};
 use crate::inspect::runs;
 
@@ -28,8 +28,8 @@ impl Change {
         if reports.is_empty() {
             match self {
                 // A script must not go on with its maintenance, for example after a mistyped group.
-                Self::Pause => bail!("nothing was paused: {}", none(operator, "schedules")),
-                Self::Resume => note(&none(operator, "paused schedules")),
+                Self::Pause => bail!("nothing was paused: {}", group_has_no(operator, "schedules")),
+                Self::Resume => note(&group_has_no(operator, "paused schedules")),
             }
         }
 

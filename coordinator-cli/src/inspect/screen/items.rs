@@ -15,7 +15,7 @@ impl Screen<'_> {
         let title = self.keyspace_title(set, "");
         if set.shards.len() <= rows * self.columns {
             let all: Lines = set.shards.iter().map(|slot| self.item(slot)).collect();
-            if all.len() <= self.grid_layout(&all).1 * rows {
+            if all.len() <= self.grid_layout(&all).per_row * rows {
                 return (title, self.grid(all, rows));
             }
         }

@@ -83,20 +83,20 @@ fn recipients(
     let owners = || view.input.document.into_iter().flat_map(owners).flatten();
     let owns_shard =
         |participant: &Participant| owners().any(|owner| *owner == participant.member_key);
-    let owned_shard =
+    let name_owns_shard =
         |participant: &Participant| owners().any(|owner| owner.id() == participant.member_key.id());
     let gets_shard = |participant: &&Participant| {
-        let part = match participant.availability {
+        let takes_part = match participant.availability {
             Availability::Live => {
                 participant.receives
                     || owns_shard(participant)
-                    || include_away && owned_shard(participant)
+                    || (include_away && name_owns_shard(participant))
             }
             Availability::Recovering => owns_shard(participant),
             // Absent members are left out of a new split.
             Availability::Away => include_away && owns_shard(participant),
         };
-        part && participant.weight > 0 && !participant.cordoned
+        takes_part && participant.weight > 0 && !participant.cordoned
     };
     participants.iter().filter(gets_shard).cloned().collect()
 }

@@ -30,7 +30,9 @@ pub(super) fn propose(
     let stored = view.input.document;
     let config = view.input.config;
     let known = stored.or(last_document);
-    if (stored.is_none() && participants.is_empty()) || (known.is_none() && list.is_none()) {
+    let awaits_participants = stored.is_none() && participants.is_empty();
+    let awaits_items = known.is_none() && list.is_none();
+    if awaits_participants || awaits_items {
         return None;
     }
 

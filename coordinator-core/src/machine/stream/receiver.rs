@@ -76,7 +76,7 @@ impl Receiver {
         }
         let stream = (frame.instance, frame.stream);
         let (missing, cause) = match self.streams.get_mut(&stream) {
-            Some(known) => match Self::count(known, now, frame) {
+            Some(known) => match Self::advance(known, now, frame) {
                 Some(found) => found,
                 None => return Receipt::Nothing,
             },
@@ -119,9 +119,9 @@ impl Receiver {
         self.streams.len()
     }
 
-    /// Returns how many frames are missing before this one in a known stream, or `None` if the
-    /// frame isn't new.
-    fn count(
+    /// Advances a known stream to `frame`. Returns how many frames are missing before it and why,
+    /// or `None` if the frame isn't new.
+    fn advance(
         known: &mut KnownStream,
         now: Moment,
         frame: &Frame,

@@ -21,7 +21,8 @@ pub(super) struct Ballot {
 impl<R: Rng> Vote<R> {
     pub(super) fn campaign_if_due(&mut self, at: ClockReading) {
         let due = at.now >= self.campaign_at && self.is_free(at);
-        if !self.wants_to_lead || !self.is_voter() || self.is_leading() || !due {
+        let may_campaign = self.wants_to_lead && self.is_voter() && !self.is_leading();
+        if !may_campaign || !due {
             return;
         }
         // Any previous ballot has failed by now. Start a new one with a higher term than any we

@@ -336,7 +336,8 @@ impl Fanout {
 
         let is_logged = position.is_some();
         let is_message = matches!(entry.event, Event::Message { .. });
-        if !self.has_unlogged && !lane.is_lossy && is_message && !is_logged {
+        let is_unlogged_message = is_message && !is_logged;
+        if is_unlogged_message && !lane.is_lossy && !self.has_unlogged {
             self.has_unlogged = true;
             // The message may have been queued here since before these readers left.
             for reader in self.readers.values_mut().filter(|reader| reader.has_left_a_lane) {
@@ -398,7 +399,8 @@ impl Fanout {
             }
             events += lane.buffer.len();
             bytes += lane.buffer.bytes;
-            !lane.is_lossy && lane.buffer.len() > 0 && events <= max_events && bytes <= max_bytes
+            let fits = events <= max_events && bytes <= max_bytes;
+            !lane.is_lossy && lane.buffer.len() > 0 && fits
         });
     }
 }
@@ -407,8 +409,10 @@ impl Lane {
     fn is_within_share(&self, shares: usize) -> bool {
         let events = self.buffer.len();
         let bytes = self.buffer.bytes;
-        events <= MAX_EVENTS / shares && bytes <= MAX_BYTES / shares
-            || self.is_lossy && bytes + events * MESSAGE_OVERHEAD <= MAX_BYTES / shares
+        if events <= MAX_EVENTS / shares && bytes <= MAX_BYTES / shares {
+            return true;
+        }
+        self.is_lossy && bytes + events * MESSAGE_OVERHEAD <= MAX_BYTES / shares
     }
 
     fn take(&mut self, id: ReaderId) -> Option<Event> {

@@ -11,7 +11,7 @@ use coordinator_core::{
 use futures_util::FutureExt;
 
 use super::polling::poll_for_release;
-use super::{Driver, Response};
+use super::{Driver, Reply, Response};
 use crate::runtime::backend_call::catch_backend_panic;
 use crate::telemetry;
 
@@ -148,7 +148,7 @@ impl Driver {
             let mut blocked = None;
             let call = observe_blocked(call, |error| blocked = Some(error));
             let response = clock.timeout_at(deadline, call).await;
-            (request, response, blocked)
+            Reply { request, response, blocked }
         };
         self.in_flight.push(Box::pin(reply));
     }

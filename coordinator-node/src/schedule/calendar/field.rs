@@ -57,10 +57,12 @@ impl Field {
         };
         // `0 0 */100,1-7 * MON` is a common idiom for the first Monday of the month. The first
         // entry is only there to make the field start with `*`.
-        let idiom = self.unit == Some('d') && text.starts_with('*') && text.contains(',');
-        let invalid_step = text
-            .split(',')
-            .skip(usize::from(idiom))
+        let has_placeholder = self.unit == Some('d') && text.starts_with('*') && text.contains(',');
+        let mut entries = text.split(',');
+        if has_placeholder {
+            entries.next();
+        }
+        let invalid_step = entries
             .filter_map(|entry| number(entry.split_once('/')?.1))
             .find(|step| !(1..=cycle).contains(step));
         let Some(step) = invalid_step else {
@@ -81,11 +83,14 @@ impl Field {
     pub(super) fn simplify(&self, text: &str) -> String {
         let text = self.abbreviate(text);
         // A leading `+` on the weekday requires the day to match too.
-        let (prefix, list) = text.split_at(usize::from(text.starts_with('+')));
+        let (prefix, list) = match text.strip_prefix('+') {
+            Some(list) => ("+", list),
+            None => ("", text.as_str()),
+        };
         let entries: Vec<_> = list
             .split(',')
             .map(|entry| {
-                self.expand(entry)
+                self.expand_wrapping_range(entry)
                     .or_else(|| self.close_range(entry))
                     .unwrap_or_else(|| entry.into())
             })
@@ -93,7 +98,10 @@ impl Field {
         format!("{prefix}{}", entries.join(","))
     }
 
-    fn expand(&self, entry: &str) -> Option<String> {
+    /// Rewrites a range that wraps around as a list, so the hours `22-1` become
+    /// `22-22,23-23,0-0,1-1`. Each value keeps the entry's `/step` or `#nth` suffix. Returns `None`
+    /// if the entry isn't a valid wrapping range.
+    fn expand_wrapping_range(&self, entry: &str) -> Option<String> {
         let (range, suffix) = entry.split_at(entry.find(['/', '#']).unwrap_or(entry.len()));
         let (start, end) = range.split_once('-')?;
         let (start, end) = (self.value(start)?, self.value(end)?);

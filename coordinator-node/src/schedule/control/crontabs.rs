@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 use super::{
     CONCURRENT_READS, Context, Listing, Origin, Reading, Record, Requests, SHARD, ScheduleControl,
-    ScheduleError, ScheduleReport, Table, parts, stamp, store_error,
+    ScheduleError, ScheduleReport, Table, required_stores, stamp, store_error,
 };
 use crate::runtime::backend_call::call_within;
 use crate::schedule::poller::{View, request_timeout};
@@ -24,7 +24,7 @@ pub struct Crontabs(pub(crate) Arc<Context>);
 impl Crontabs {
     /// Returns the names of all schedules, and the origins of those that have one.
     pub async fn read(&self) -> Result<(BTreeSet<String>, BTreeMap<String, Origin>)> {
-        let (store, _) = parts(&self.0)?;
+        let store = required_stores(&self.0)?.checkpoints;
         let group = &self.0.group;
         self.within_timeout(async {
             let listed = Table::<Listing>::read(store, group).await;
@@ -37,7 +37,7 @@ impl Crontabs {
 
     /// Returns the origins alone.
     pub async fn origins(&self) -> Result<BTreeMap<String, Origin>> {
-        let (store, _) = parts(&self.0)?;
+        let store = required_stores(&self.0)?.checkpoints;
         let read = async { Table::read(store, &self.0.group).await.map_err(store_error) };
         Ok(self.within_timeout(read).await?.rows)
     }
@@ -151,7 +151,7 @@ impl Crontabs {
         retired: Option<Timestamp>,
         view: View,
     ) -> Result<bool> {
-        let (store, _) = parts(&self.0)?;
+        let store = required_stores(&self.0)?.checkpoints;
         let group = &self.0.group;
         let control = self.control(name);
         let keyspace = control.keyspace();
@@ -185,7 +185,7 @@ impl Crontabs {
     }
 
     async fn reading(&self) -> Result<Reading> {
-        let (store, _) = parts(&self.0)?;
+        let store = required_stores(&self.0)?.checkpoints;
         let read = async { Reading::read(&self.0, store).await.map_err(store_error) };
         self.within_timeout(read).await
     }

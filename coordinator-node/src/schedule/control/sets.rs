@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::{CONCURRENT_READS, ScheduleControl, ScheduleError, parts, store_error};
+use super::{CONCURRENT_READS, ScheduleControl, ScheduleError, required_stores, store_error};
 use crate::runtime::context::Context;
 use crate::schedule::catalog::{Listing, Requests, Table};
 use crate::schedule::plan::later;
@@ -98,7 +98,7 @@ impl StoredSet {
             return Ok(());
         }
 
-        let (store, _) = parts(&self.context)?;
+        let store = required_stores(&self.context)?.checkpoints;
         let reading = Reading::read(&self.context, store).await?;
         let now = reading.now();
         missing
@@ -115,7 +115,7 @@ impl StoredSet {
     /// Returns the catalog's schedules that have the set's prefix, and when each was marked as removed.
     async fn listings(&self) -> Result<BTreeMap<String, Option<Timestamp>>, ScheduleError> {
         let prefix = self.schedule_name("");
-        let (store, _) = parts(&self.context)?;
+        let store = required_stores(&self.context)?.checkpoints;
         let catalog =
             Table::<Listing>::read(store, &self.context.group).await.map_err(store_error)?;
         Ok(catalog

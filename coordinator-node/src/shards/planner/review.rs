@@ -32,11 +32,17 @@ pub(super) struct Review {
     phase: Phase,
     /// What the set contained when the term began.
     stored: Option<Stored>,
-    /// This term's live members, and those among them that could plan instead.
-    members: Option<(BTreeSet<MemberLife>, BTreeSet<MemberLife>)>,
+    members: Option<TermMembers>,
     /// The members that this one last passed the lease to, and until when a return counts as theirs.
     asked: Option<(BTreeSet<MemberLife>, Moment)>,
     problem: Option<String>,
+}
+
+#[derive(Default)]
+struct TermMembers {
+    live: BTreeSet<MemberLife>,
+    /// The live members that could plan instead of this one.
+    peers: BTreeSet<MemberLife>,
 }
 
 #[derive(Default)]
@@ -133,7 +139,7 @@ impl Review {
             }
             live.insert(key);
         }
-        self.members = Some((live, peers));
+        self.members = Some(TermMembers { live, peers });
     }
 
     /// Returns a warning for the user, once.
@@ -145,7 +151,7 @@ impl Review {
     /// `is_settled` says whether it has handled any failover.
     pub(super) fn step(&mut self, now: Moment, is_settled: bool) -> Option<Verdict> {
         let list = self.pending.as_ref()?;
-        let (live, peers) = self.members.as_ref()?;
+        let TermMembers { live, peers } = self.members.as_ref()?;
         let Stored { items, owners } = self.stored.as_ref()?;
         if self.phase == Phase::Unconfirmed {
             return (is_settled && !peers.is_empty()).then(|| self.pass(now));
@@ -181,7 +187,8 @@ impl Review {
             return self.pending.take().map(Verdict::Apply);
         }
         let is_held = missing.len() * 2 > items.len() && now < since + self.ttl * HOLD_TTLS;
-        if !is_running || peers.is_empty() && !is_held {
+        let can_decide_alone = peers.is_empty() && !is_held;
+        if !is_running || can_decide_alone {
             self.problem = is_running.then(|| format!("{lacks}, so they were removed"));
             self.phase = Phase::Unconfirmed;
             return Some(Verdict::Apply(list.clone()));
@@ -199,7 +206,7 @@ impl Review {
     }
 
     fn pass(&mut self, now: Moment) -> Verdict {
-        let (_, peers) = self.members.take().unwrap_or_default();
+        let peers = self.members.take().unwrap_or_default().peers;
         let turns = u32::try_from(peers.len()).unwrap_or(u32::MAX);
         let until = now + (self.ttl * TURN_TTLS).saturating_mul(turns);
         self.asked = Some((peers, until));

@@ -18,7 +18,12 @@ const RECENT_BYTES: usize = 8 * 1024 * 1024;
 
 /// The cache key for a read. It includes the log identity because positions aren't comparable
 /// across logs.
-type ReadKey = (Arc<LogTopics>, LogPosition, Option<LogIdentity>);
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct ReadKey {
+    topics: Arc<LogTopics>,
+    position: LogPosition,
+    identity: Option<LogIdentity>,
+}
 
 pub(super) type ReadResult = Result<Arc<LogBatch>, Arc<StoreError>>;
 
@@ -54,7 +59,11 @@ impl Log {
     /// Reads the rows after a subscription's position. If `numbers_first` is set, pending rows are
     /// numbered first (U12).
     pub(super) fn read(self: &Arc<Self>, state: &ReadState, numbers_first: bool) -> PendingRead {
-        let key = (state.log_topics.clone(), state.position.clone(), state.identity);
+        let key = ReadKey {
+            topics: state.log_topics.clone(),
+            position: state.position.clone(),
+            identity: state.identity,
+        };
         let mut cache = self.reads.lock();
         if let Some(response) = cache.find(&key) {
             return PendingRead { response, is_shared: true };
@@ -65,9 +74,8 @@ impl Log {
 
         let log = self.clone();
         self.runtime.spawn(async move {
-            let (log_topics, position, _) = &key;
             let read = log
-                .fetch(log_topics, position, numbers_first)
+                .fetch(&key.topics, &key.position, numbers_first)
                 .await
                 .map(Arc::new)
                 .map_err(Arc::new);
@@ -94,8 +102,8 @@ impl ReadCache {
         let Ok(batch) = response else { return };
         // A subscriber must not be served from a log that is known to have been replaced (U15).
         self.recent.retain(|(_, cached)| cached.identity == batch.identity);
-        let (_, _, expected) = key;
-        if !batch.rows.is_empty() && expected.is_none_or(|identity| identity == batch.identity) {
+        let is_expected_log = key.identity.is_none_or(|identity| identity == batch.identity);
+        if !batch.rows.is_empty() && is_expected_log {
             self.recent.push_back((key, batch.clone()));
         }
         let bytes = |recent: &VecDeque<(ReadKey, Arc<LogBatch>)>| -> usize {

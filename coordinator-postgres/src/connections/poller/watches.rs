@@ -42,13 +42,21 @@ impl Subject {
         }
     }
 
-    /// Returns the instance and ID of the queued claim, or values that match no claim.
-    pub(super) fn claim(self) -> (Uuid, i64) {
+    /// Returns the queued claim, or values that match no claim.
+    pub(super) fn claim(self) -> QueuedClaim {
         match self {
-            Self::Turn { instance, attempt, .. } => (instance, attempt),
-            Self::Lease(_) | Self::Group(_) | Self::Assignment(_) => (Uuid::nil(), 0),
+            Self::Turn { instance, attempt, .. } => QueuedClaim { instance, attempt },
+            Self::Lease(_) | Self::Group(_) | Self::Assignment(_) => {
+                QueuedClaim { instance: Uuid::nil(), attempt: 0 }
+            }
         }
     }
+}
+
+/// Identifies a claim in a lease's queue.
+pub(super) struct QueuedClaim {
+    pub(super) instance: Uuid,
+    pub(super) attempt: i64,
 }
 
 /// A subject's state in the store. The default means that it has no row.
@@ -68,6 +76,13 @@ struct Watch {
     /// When the watch began, or last saw a change.
     changed_at: Instant,
     polled_at: Instant,
+}
+
+/// A subject's next poll, which is due `delay` after the `previous` one.
+struct ScheduledPoll {
+    subject: Subject,
+    previous: Instant,
+    delay: Duration,
 }
 
 /// The subjects that the process is waiting for, or recently was.
@@ -98,7 +113,7 @@ impl Watches {
     /// Returns when the first subject is due, or `None` if there are no waiters.
     pub(super) fn next_poll(&mut self) -> Option<Instant> {
         let awaited = self.awaited();
-        self.schedule(&awaited).map(|(_, polled_at, delay)| polled_at + delay).min()
+        self.schedule(&awaited).map(|poll| poll.previous + poll.delay).min()
     }
 
     /// Returns the subjects to poll now. If any is due, this includes those that are half due, so
@@ -107,13 +122,12 @@ impl Watches {
         let awaited = self.awaited();
         self.by_subject.retain(|subject, watch| {
             let may_resume = !matches!(subject, Subject::Turn { .. });
-            awaited.contains(subject) || may_resume && now < watch.polled_at + REMEMBER_FOR
+            awaited.contains(subject) || (may_resume && now < watch.polled_at + REMEMBER_FOR)
         });
-        let is_any_due =
-            self.schedule(&awaited).any(|(_, polled_at, delay)| polled_at + delay <= now);
+        let is_any_due = self.schedule(&awaited).any(|poll| poll.previous + poll.delay <= now);
         self.schedule(&awaited)
-            .filter(|(_, polled_at, delay)| is_any_due && *polled_at + *delay / 2 <= now)
-            .map(|(subject, ..)| subject)
+            .filter(|poll| is_any_due && poll.previous + poll.delay / 2 <= now)
+            .map(|poll| poll.subject)
             .collect()
     }
 
@@ -159,14 +173,15 @@ impl Watches {
         self.waiters.topics().copied().collect()
     }
 
-    /// Returns each subject with the time of its last poll and the delay until its next.
-    fn schedule(
-        &self,
-        subjects: &BTreeSet<Subject>,
-    ) -> impl Iterator<Item = (Subject, Instant, Duration)> {
+    /// Returns the next poll of each subject.
+    fn schedule(&self, subjects: &BTreeSet<Subject>) -> impl Iterator<Item = ScheduledPoll> {
         subjects.iter().filter_map(|subject| {
             let watch = self.by_subject.get(subject)?;
-            Some((*subject, watch.polled_at, self.delay(*subject, watch)))
+            Some(ScheduledPoll {
+                subject: *subject,
+                previous: watch.polled_at,
+                delay: self.delay(*subject, watch),
+            })
         })
     }
 

@@ -76,7 +76,7 @@ pub(super) fn take_options(query: &mut Query) -> UrlResult<Option<String>> {
 /// only be a space if it stands between arguments.
 fn with_spaces(options: &Parameter) -> String {
     let text = options.encoded();
-    let separates = text.starts_with("-c+") || text.starts_with('-') && text.contains("+-");
+    let separates = text.starts_with("-c+") || (text.starts_with('-') && text.contains("+-"));
     if separates && !options.value.contains(' ') {
         return leniently_decoded(&text.replace('+', " "));
     }
@@ -94,8 +94,9 @@ pub(super) fn host_list(
     let with_port = |parameter: &Parameter| {
         let (host, port) = parameter.value.rsplit_once(':')?;
         // An IPv6 address or a socket's directory can contain `:`.
-        let is_whole =
-            host.contains(':') && !host.ends_with(']') || host.starts_with('/') && hosts.len() == 1;
+        let is_bare_ipv6 = host.contains(':') && !host.ends_with(']');
+        let is_only_socket = host.starts_with('/') && hosts.len() == 1;
+        let is_whole = is_bare_ipv6 || is_only_socket;
         let host = host.trim_matches(['[', ']']);
         (!is_whole && port.parse::<u16>().is_ok()).then(|| (host.to_owned(), port.to_owned()))
     };
@@ -108,8 +109,8 @@ pub(super) fn host_list(
         // Past releases only use this host, so try it first.
         list.rotate_right(1);
     }
-    let is_list =
-        has_driver && hosts.len() > 1 || hosts.iter().any(|host| with_port(host).is_some());
+    let any_has_port = hosts.iter().any(|host| with_port(host).is_some());
+    let is_list = any_has_port || (has_driver && hosts.len() > 1);
     (is_list && !hosts.iter().any(|host| host.value.contains(','))).then_some(list)
 }
 

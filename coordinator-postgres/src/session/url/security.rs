@@ -167,7 +167,8 @@ fn add_defaults(query: &mut Query, mode: Option<TlsMode>, is_strict: bool) -> Ur
                 | ("ssl_min_protocol_version", "TLSv1" | "TLSv1.1" | "TLSv1.2")
                 | ("ssl_max_protocol_version", "TLSv1.3")
         );
-        if asks_for_nothing || name.starts_with("ssl") && mode == Some(Disable) {
+        let is_unused_tls_setting = name.starts_with("ssl") && mode == Some(Disable);
+        if asks_for_nothing || is_unused_tls_setting {
             continue;
         }
         let problem = format!("{source} is ignored");

@@ -175,7 +175,8 @@ impl LogFeed {
                 Err(error) => {
                     tracing::debug!(?error, "cannot read durable log; retrying");
                     self.retry_at = Instant::now() + RETRY_DELAY;
-                    self.readers[index].1.set_behind();
+                    let (_, reader) = &mut self.readers[index];
+                    reader.set_behind();
                 }
             }
         }

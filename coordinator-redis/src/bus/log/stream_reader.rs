@@ -73,20 +73,20 @@ impl StreamReader {
         if !std::mem::replace(&mut self.has_position, true) {
             self.position.id = notice.entry.id;
         }
-        let is_next = self.position.identity.as_ref() == Some(&notice.identity)
-            && self
-                .position
-                .number
-                .is_some_and(|last| notice.entry.first <= last.saturating_add(1));
-        if !is_next
-            || self.behind
-            || notice.entry.packet.is_empty()
-            || self.repeats_a_number(&notice.entry)
-        {
+        if self.can_deliver(notice) {
+            self.entry(&notice.entry, emit);
+        } else {
             self.behind = true;
-            return;
         }
-        self.entry(&notice.entry, emit);
+    }
+
+    /// Returns whether the notice's entry can be delivered without reading the stream.
+    fn can_deliver(&self, notice: &EntryNotice) -> bool {
+        let entry = &notice.entry;
+        let is_next = self.position.identity.as_ref() == Some(&notice.identity)
+            && self.position.number.is_some_and(|last| entry.first <= last.saturating_add(1));
+        let has_packet = !entry.packet.is_empty();
+        is_next && has_packet && !self.behind && !self.repeats_a_number(entry)
     }
 
     /// Handles the result of a read.

@@ -1,6 +1,7 @@
 //! Parses and caches the mapping from hash slots to nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use coordinator_backend_kit::StoreError;
@@ -23,8 +24,14 @@ pub(super) struct ClusterView {
     /// Whether the node reports `cluster_state:ok`, which requires it to reach a majority of the
     /// primaries.
     pub(super) is_healthy: bool,
-    /// `(first slot, last slot, owner)`.
-    ranges: Vec<(u16, u16, Host)>,
+    ranges: Vec<SlotRange>,
+}
+
+/// Consecutive slots that belong to one primary.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct SlotRange {
+    slots: RangeInclusive<u16>,
+    owner: Host,
 }
 
 impl ClusterView {
@@ -35,7 +42,7 @@ impl ClusterView {
             Err(error) if error.kind() == ErrorKind::Rejected && is_sentinel(node).await => {
                 Err(ConnectError::sentinel(&node.address()))
             }
-            view => view.map_err(|error| failed(node, error)),
+            view => view.map_err(|error| view_error(node, error)),
         }
     }
 
@@ -69,7 +76,7 @@ impl ClusterView {
 
     /// Parses one `CLUSTER SLOTS` entry: first slot, last slot, primary, replicas. If the hostname
     /// is missing, uses the queried node's hostname.
-    fn range(queried: &Host, range: &[Value]) -> Result<(u16, u16, Host), StoreError> {
+    fn range(queried: &Host, range: &[Value]) -> Result<SlotRange, StoreError> {
         let slot = |index| {
             let number = part(range, index)?.number()?;
             u16::try_from(number)
@@ -85,7 +92,7 @@ impl ClusterView {
             (_, Host::Tcp(name, _)) => name.clone(),
             (_, Host::Unix(_)) => return Err(StoreError::unreadable("missing hostname")),
         };
-        Ok((slot(0)?, slot(1)?, Host::Tcp(name, port)))
+        Ok(SlotRange { slots: slot(0)?..=slot(1)?, owner: Host::Tcp(name, port) })
     }
 }
 
@@ -95,7 +102,7 @@ async fn is_sentinel(node: &dyn Client) -> bool {
     matches!(info, Ok(Ok(info)) if info.contains("_mode:sentinel"))
 }
 
-fn failed(node: &dyn Client, error: StoreError) -> ConnectError {
+fn view_error(node: &dyn Client, error: StoreError) -> ConnectError {
     let host = node.address();
     if error.to_string().contains("cluster support disabled") {
         return ConnectError::OtherKind { host, found: "not a cluster node", wanted: "redis://" };
@@ -110,7 +117,7 @@ pub(super) struct SlotMap {
     owners: Vec<Option<Host>>,
     /// Nodes that own slots or have been queried, each with a unique ID.
     nodes: BTreeMap<Host, (u64, Arc<dyn Client>)>,
-    last_number: u64,
+    last_id: u64,
     /// Whether the last refresh found a healthy node.
     pub(super) is_healthy: bool,
     /// The cluster epoch of the view that this map was built from.
@@ -125,27 +132,28 @@ impl SlotMap {
             factory,
             owners: vec![None; usize::from(SLOT_COUNT)],
             nodes: BTreeMap::new(),
-            last_number: 0,
+            last_id: 0,
             is_healthy: false,
             epoch: 0,
             refreshes: 0,
         }
     }
 
-    fn numbered(&mut self, host: &Host) -> Result<(u64, Arc<dyn Client>), ConnectError> {
+    /// Returns the ID and client of `host`, creating them if necessary.
+    fn node_at(&mut self, host: &Host) -> Result<(u64, Arc<dyn Client>), ConnectError> {
         if let Some(node) = self.nodes.get(host) {
             return Ok(node.clone());
         }
-        self.last_number += 1;
+        self.last_id += 1;
         let client = self.factory.client(host, ServerKind::Node)?;
-        let node = (self.last_number, client);
+        let node = (self.last_id, client);
         self.nodes.insert(host.clone(), node.clone());
         Ok(node)
     }
 
     /// Returns the client for `host`, creating it if necessary.
     pub(super) fn client(&mut self, host: &Host) -> Result<Arc<dyn Client>, ConnectError> {
-        self.numbered(host).map(|(_, client)| client)
+        self.node_at(host).map(|(_, client)| client)
     }
 
     /// Returns the address of the node that owns `slot`.
@@ -156,7 +164,7 @@ impl SlotMap {
     /// Returns the ID and client of the node that owns `slot`.
     pub(super) fn node(&mut self, slot: u16) -> Option<(u64, Arc<dyn Client>)> {
         let host = self.owner(slot)?;
-        self.numbered(&host).ok()
+        self.node_at(&host).ok()
     }
 
     /// Records a slot's new owner.
@@ -205,10 +213,10 @@ impl SlotMap {
             return was_healthy;
         };
         let mut owners = vec![None; usize::from(SLOT_COUNT)];
-        for (first, last, host) in &view.ranges {
-            for slot in *first..=*last {
+        for range in &view.ranges {
+            for slot in range.slots.clone() {
                 if let Some(owner) = owners.get_mut(usize::from(slot)) {
-                    *owner = Some(host.clone());
+                    *owner = Some(range.owner.clone());
                 }
             }
         }
@@ -216,7 +224,7 @@ impl SlotMap {
         let has_changed = owners != self.owners || !was_healthy;
         self.owners = owners;
         self.epoch = view.epoch;
-        self.nodes.retain(|host, _| view.ranges.iter().any(|(_, _, known)| known == host));
+        self.nodes.retain(|host, _| view.ranges.iter().any(|range| range.owner == *host));
         has_changed
     }
 }
@@ -251,7 +259,13 @@ mod tests {
         assert!(view.is_healthy && view.epoch == 7);
         let hosts = [Host::Tcp("10.0.0.1".to_owned(), 7), Host::Tcp("asked".to_owned(), 8)];
         let [one, other] = hosts;
-        assert_eq!(view.ranges, [(0, 100, one), (101, 16_383, other)]);
+        assert_eq!(
+            view.ranges,
+            [
+                SlotRange { slots: 0..=100, owner: one },
+                SlotRange { slots: 101..=16_383, owner: other }
+            ]
+        );
     }
 
     #[test]

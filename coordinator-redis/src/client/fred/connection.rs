@@ -25,6 +25,7 @@ use tokio::time::sleep;
 
 use super::connect_options::ConnectOptions;
 use super::value::{code_of, error_text, library_error, read, server_error};
+use crate::client::error_codes::ClassifiedError;
 use crate::client::library::CallConnection;
 use crate::client::{PipelineResults, PubSubMode, error_codes, is_replica};
 use crate::error::ConnectError;
@@ -162,11 +163,13 @@ impl Connection {
             }
             results
         };
-        self.wait(completed).await.map_err(|error| self.handle_error((error, true)))
+        self.wait(completed)
+            .await
+            .map_err(|error| self.handle_error(ClassifiedError { error, is_broken: true }))
     }
 
     /// Records whether the connection must be closed, and returns the error.
-    fn handle_error(&self, (error, is_broken): (StoreError, bool)) -> StoreError {
+    fn handle_error(&self, ClassifiedError { error, is_broken }: ClassifiedError) -> StoreError {
         self.is_broken.fetch_or(is_broken, Ordering::Relaxed);
         error
     }

@@ -167,7 +167,7 @@ impl Sink {
     async fn subscribe_sharded(&mut self, channel: &Bytes) -> Result<(), StoreError> {
         let reply = command(&self.connection, vec!["SSUBSCRIBE".into(), channel.clone()]).await?;
         if let Some(error) = error_text(&reply) {
-            return Err(server_error(&error).0);
+            return Err(server_error(&error).error);
         }
         match &reply {
             Frame::Push { data, .. }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use coordinator_backend_kit::StoreError;
 use fred::types::Resp3Frame as Frame;
 
-use crate::client::error_codes::classify;
+use crate::client::error_codes::{ClassifiedError, classify};
 use crate::reply::Value;
 
 /// Returns the message if `frame` is an error reply.
@@ -16,20 +16,23 @@ pub(super) fn error_text(frame: &Frame) -> Option<String> {
     }
 }
 
-/// Classifies an error reply. Also returns whether to close the connection.
-pub(super) fn server_error(text: &str) -> (StoreError, bool) {
+/// Classifies an error reply.
+pub(super) fn server_error(text: &str) -> ClassifiedError {
     let (code, detail) = text.split_once(' ').unwrap_or((text, ""));
-    classify(code, detail, &text).unwrap_or_else(|| (StoreError::rejected(text.to_owned()), false))
+    classify(code, detail, &text).unwrap_or_else(|| ClassifiedError {
+        error: StoreError::rejected(text.to_owned()),
+        is_broken: false,
+    })
 }
 
 /// Classifies a `fred` error. For typed commands, the error may wrap an error reply from the
 /// server.
-pub(super) fn library_error(error: fred::error::Error) -> (StoreError, bool) {
+pub(super) fn library_error(error: fred::error::Error) -> ClassifiedError {
     let code = code_of(error.details());
     // On `CLUSTERDOWN`, `fred` closes the connection and fails every pending call with that
     // message, including calls that may have run.
     if code.is_empty() || code == "CLUSTERDOWN" {
-        return (StoreError::indeterminate(error), true);
+        return ClassifiedError { error: StoreError::indeterminate(error), is_broken: true };
     }
     server_error(error.details())
 }
@@ -44,7 +47,7 @@ pub(super) fn code_of(text: &str) -> &str {
 /// Converts a RESP2 or RESP3 reply.
 pub(super) fn read(frame: Frame) -> Result<Value, StoreError> {
     if let Some(error) = error_text(&frame) {
-        return Err(server_error(&error).0);
+        return Err(server_error(&error).error);
     }
     Ok(match frame {
         Frame::Null => Value::Nil,
@@ -88,15 +91,16 @@ mod tests {
 
         use crate::store_error::OtherMaxTtl;
 
-        let (error, is_broken) = server_error("READONLY You can't write");
+        let ClassifiedError { error, is_broken } = server_error("READONLY You can't write");
         assert!(error.kind() == Kind::Unavailable && is_broken);
-        let (error, is_broken) = server_error("OTHERTTL 30000");
+        let ClassifiedError { error, is_broken } = server_error("OTHERTTL 30000");
         assert!(matches!(error.cause_as(), Some(OtherMaxTtl(stored)) if stored == "30000"));
         assert!(!is_broken);
-        let (error, is_broken) = server_error("WRONGTYPE Operation");
+        let ClassifiedError { error, is_broken } = server_error("WRONGTYPE Operation");
         assert!(error.kind() == Kind::Rejected && !is_broken);
         for cut in ["Connection closed.", "CLUSTERDOWN The cluster is down"] {
-            let (error, is_broken) = library_error(Error::new(ErrorKind::IO, cut));
+            let ClassifiedError { error, is_broken } =
+                library_error(Error::new(ErrorKind::IO, cut));
             assert!(error.kind() == Kind::Indeterminate && is_broken);
         }
     }

@@ -7,7 +7,8 @@ use coordinator_backend_kit::StoreError;
 use redis::aio::{ConnectionLike as _, MultiplexedConnection};
 use redis::{Cmd, Pipeline, RedisError};
 
-use super::errors::failed;
+use super::errors::command_error;
+use crate::client::error_codes::ClassifiedError;
 use crate::client::library::CallConnection;
 use crate::client::{PipelineResults, PubSubMode, is_replica};
 use crate::reply::Value;
@@ -34,7 +35,7 @@ impl Connection {
 
     /// Classifies an error and marks the connection as broken if necessary.
     fn handle_error(&self, error: RedisError) -> StoreError {
-        let (error, is_broken) = failed(error);
+        let ClassifiedError { error, is_broken } = command_error(error);
         self.is_broken.fetch_or(is_broken, Ordering::Relaxed);
         error
     }
@@ -107,7 +108,7 @@ fn read(value: redis::Value) -> Result<Value, StoreError> {
         redis::Value::Okay => Value::Status("OK".to_owned()),
         redis::Value::Array(values) | redis::Value::Set(values) => list(values)?,
         redis::Value::Map(pairs) => list(pairs.into_iter().flat_map(<[_; 2]>::from))?,
-        redis::Value::ServerError(error) => return Err(failed(error.into()).0),
+        redis::Value::ServerError(error) => return Err(command_error(error.into()).error),
         other => return Err(StoreError::unreadable(&format!("{other:?}"))),
     })
 }

@@ -3,29 +3,33 @@
 use coordinator_backend_kit::StoreError;
 use redis::{ErrorKind, RedisError, ServerErrorKind};
 
-use crate::client::error_codes::{self, classify};
+use crate::client::error_codes::{self, ClassifiedError, classify};
 use crate::error::ConnectError;
 use crate::store_error::is_denied;
 
-/// Classifies a command error. Also returns whether to close the connection.
-pub(super) fn failed(error: RedisError) -> (StoreError, bool) {
+/// Classifies a command error.
+pub(super) fn command_error(error: RedisError) -> ClassifiedError {
     let detail = error.detail().unwrap_or_default();
     if let Some(known) = classify(error.code().unwrap_or_default(), detail, &error) {
         return known;
     }
     match error.kind() {
-        ErrorKind::Io | ErrorKind::Parse => (StoreError::indeterminate(error), true),
-        ErrorKind::ClusterConnectionNotFound => (StoreError::unavailable(error), true),
-        _ if error.is_connection_dropped() || error.is_timeout() => {
-            (StoreError::indeterminate(error), true)
+        ErrorKind::Io | ErrorKind::Parse => {
+            ClassifiedError { error: StoreError::indeterminate(error), is_broken: true }
         }
-        _ => (StoreError::rejected(error), false),
+        ErrorKind::ClusterConnectionNotFound => {
+            ClassifiedError { error: StoreError::unavailable(error), is_broken: true }
+        }
+        _ if error.is_connection_dropped() || error.is_timeout() => {
+            ClassifiedError { error: StoreError::indeterminate(error), is_broken: true }
+        }
+        _ => ClassifiedError { error: StoreError::rejected(error), is_broken: false },
     }
 }
 
 /// Classifies an error from a request that doesn't modify data, and so is never indeterminate.
 pub(super) fn connect_failed(error: RedisError) -> StoreError {
-    match failed(error).0 {
+    match command_error(error).error {
         error if is_denied(&error) => error,
         error => StoreError::unavailable(error.into_cause()),
     }
