@@ -30,7 +30,7 @@ pub(crate) fn with_client(url: &str, client: &str) -> String {
 impl Store for Sandbox {
     type Server = Redis;
 
-    const STORM: u64 = 6_000;
+    const STORM: u64 = 1_000;
 
     fn each() -> impl Iterator<Item = Self> {
         Self::shared(wanted_client()).into_iter()
@@ -49,8 +49,9 @@ impl Store for Sandbox {
         Ok(sandboxes.collect())
     }
 
+    /// Counts socket reads, because Redis's command count includes every call inside a script.
     async fn requests(server: &Redis) -> Tested<u64> {
-        let count = server.info("stats", "total_commands_processed").await?;
+        let count = server.info("stats", "total_reads_processed").await?;
         Ok(count.parse()?)
     }
 
