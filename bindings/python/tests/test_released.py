@@ -56,7 +56,7 @@ INVARIANT_LOCK = (r", covariant=True", "")
 COMPATIBLE_CHANGES = [
     (r"( +)def announce\(", r"\1def added(self) -> None: ...\n\n\g<0>"),
     (r"(def owns\(self, key: str)", r"\1, seed: int = 0"),
-    (r"( +)time_zone: str.*\n", r"\1added: bool = False,\n\g<0>"),
+    (r"(?m)^( +)time_zone: str.*\n", r"\1added: bool = False,\n\g<0>"),
     (r"\n    stuck: Sequence.*", r"\g<0>\n    added: int = 0"),
     (r"payload: bytes \| str", r"\g<0> | bytearray"),
     (r"class Closed\(CoordinatorError", "class Added(CoordinatorError): ...\nclass Closed(Added"),
