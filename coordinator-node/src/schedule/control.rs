@@ -287,6 +287,8 @@ impl ScheduleControl {
 
     /// Deletes the schedule and its history. Stop the schedule on every member first: this fails
     /// while there is a leader, and any member that still runs the schedule restores it.
+    ///
+    /// To remove a schedule that belongs to a set, delete its row instead. See [`Self::is_listed`].
     pub async fn remove(&self) -> Result<(), ScheduleError> {
         portable(self.clear()).await
     }

@@ -108,7 +108,7 @@ pub(crate) async fn drain(fleet: &Fleet) -> Result<()> {
 pub(crate) async fn votes(fleet: &Fleet) -> Result<()> {
     let mut config = ElectionConfig::new(NAME).by_vote(Quorum::fixed(["a", "b", "c"]));
     if fleet.store == Store::PgBouncer {
-        // Subscribers only poll once a second.
+        // Subscribers poll, which can delay a message by a second.
         config = config.ttl(Duration::from_secs(8));
     }
     let ((a, b), c) = tokio::try_join!(fleet.pair(), fleet.start(fleet.builder("c")))?;
