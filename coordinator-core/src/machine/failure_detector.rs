@@ -96,14 +96,14 @@ impl FailureDetectorConfig {
         self.max_message_bytes(profile)
     }
 
-    fn message(&self, beat: u64, age: Duration, word: MessageKind) -> HeartbeatMessage {
+    fn message(&self, beat: u64, age: Duration, kind: MessageKind) -> HeartbeatMessage {
         HeartbeatMessage {
             group: self.group.clone(),
             id: self.id.clone(),
             instance: self.instance,
             beat,
             age,
-            word,
+            word: kind,
         }
     }
 }
@@ -175,7 +175,7 @@ pub struct FailureDetector {
     profile: Profile,
     random: StdRng,
     phase: Phase,
-    started: Moment,
+    started_at: Moment,
     beats: u64,
     /// Whether our heartbeats request a reply from peers. Cleared once the bus echoes such a
     /// request.
@@ -211,7 +211,7 @@ impl FailureDetector {
             profile,
             random,
             phase: Phase::Disconnected,
-            started: now,
+            started_at: now,
             beats: 0,
             requests_replies: true,
             sent_at: None,
@@ -312,9 +312,9 @@ impl FailureDetector {
             return;
         };
         if now.since(due) > self.short_delay() {
-            let lost = now.since(self.last_step_at);
-            self.received_at = (self.received_at + lost).min(now);
-            self.peers.exclude_pause(now, lost);
+            let pause = now.since(self.last_step_at);
+            self.received_at = (self.received_at + pause).min(now);
+            self.peers.exclude_pause(now, pause);
         }
     }
 
@@ -356,22 +356,25 @@ impl FailureDetector {
         }
         self.received_at = now;
         self.probe_at = None;
-        if std::mem::replace(&mut self.isolated, false) {
+        if self.isolated {
+            self.isolated = false;
             self.actions.push(FailureDetectorAction::Rejoined);
         }
 
-        let asks = matches!(&message.word, MessageKind::Beat(beat) if beat.asks);
+        let requests_reply = matches!(&message.word, MessageKind::Beat(beat) if beat.asks);
         let change = if message.instance == self.config.instance {
-            self.requests_replies &= !asks;
+            if requests_reply {
+                self.requests_replies = false;
+            }
             PeerChange::Nothing
         } else {
-            if asks {
+            if requests_reply {
                 self.schedule_reply(now);
             }
             self.handle_peer(now, message)
         };
-        let gone = self.peers.expire(now);
-        if gone || change == PeerChange::Changed {
+        let any_expired = self.peers.expire(now);
+        if any_expired || change == PeerChange::Changed {
             self.actions.push(FailureDetectorAction::Changed);
         }
     }
@@ -382,7 +385,7 @@ impl FailureDetector {
         let change = if id == self.config.id {
             self.handle_duplicate(now, message)
         } else {
-            self.peers.note(now, message)
+            self.peers.handle_message(now, message)
         };
         match change {
             PeerChange::Nothing | PeerChange::Changed => {}
@@ -397,16 +400,14 @@ impl FailureDetector {
     /// Handles a message from another instance with our name. The instance isn't reported as a
     /// duplicate if the message could be a delayed one from before we restarted.
     fn handle_duplicate(&mut self, now: Moment, message: &HeartbeatMessage) -> PeerChange {
-        let ours = now.since(self.started);
-        let is_live =
-            message.word != MessageKind::Goodbye && (message.age < ours || ours >= self.config.ttl);
-        if is_live
-            && self.duplicates.len() < MAX_DUPLICATES
-            && self.duplicates.insert(message.instance)
-        {
-            return PeerChange::Duplicate;
+        let uptime = now.since(self.started_at);
+        let may_predate_restart = message.age >= uptime && uptime < self.config.ttl;
+        let is_live = message.word != MessageKind::Goodbye && !may_predate_restart;
+        if !is_live || self.duplicates.len() >= MAX_DUPLICATES {
+            return PeerChange::Nothing;
         }
-        PeerChange::Nothing
+        let is_new = self.duplicates.insert(message.instance);
+        if is_new { PeerChange::Duplicate } else { PeerChange::Nothing }
     }
 
     /// Schedules one early heartbeat in reply to all pending requests.
@@ -441,7 +442,8 @@ impl FailureDetector {
         if now.since(self.received_at) >= self.config.ttl {
             self.enter_isolation();
         }
-        if self.peers.suspect(now) && self.probe_at.is_none() {
+        let has_new_suspects = self.peers.suspect(now);
+        if has_new_suspects && self.probe_at.is_none() {
             // Add jitter so that one member probes first. Its heartbeat shows the other members
             // that the bus is working.
             self.probe_at = Some(self.soon(now).max(self.earliest_beat(now)));
@@ -453,13 +455,13 @@ impl FailureDetector {
 
     fn beat(&mut self, now: Moment) {
         self.beats += 1;
-        let word = MessageKind::Beat(HeartbeatBody {
+        let kind = MessageKind::Beat(HeartbeatBody {
             ttl: self.config.ttl,
             asks: self.requests_replies,
             fixed: self.config.fixed,
             profile: self.profile.clone(),
         });
-        self.actions.push(FailureDetectorAction::Publish(self.message(now, word)));
+        self.actions.push(FailureDetectorAction::Publish(self.message(now, kind)));
         self.sent_at = Some(now);
         self.probe_at = None;
         let beat_interval = self.beat_interval();
@@ -468,14 +470,15 @@ impl FailureDetector {
     }
 
     fn enter_isolation(&mut self) {
-        if !std::mem::replace(&mut self.isolated, true) {
+        if !self.isolated {
+            self.isolated = true;
             self.actions.push(FailureDetectorAction::Isolated);
         }
     }
 
-    fn message(&self, now: Moment, word: MessageKind) -> HeartbeatMessage {
-        let age = now.since(self.started);
-        self.config.message(self.beats, age, word)
+    fn message(&self, now: Moment, kind: MessageKind) -> HeartbeatMessage {
+        let age = now.since(self.started_at);
+        self.config.message(self.beats, age, kind)
     }
 
     /// Returns a third of the TTL, so that two consecutive heartbeats can be lost without a
@@ -495,8 +498,8 @@ impl FailureDetector {
 
     /// Returns the earliest time the rate limit allows another heartbeat.
     fn earliest_beat(&self, now: Moment) -> Moment {
-        let min = self.config.ttl / MAX_HEARTBEATS_PER_TTL;
-        self.sent_at.map_or(now, |sent| now.max(sent + min))
+        let min_interval = self.config.ttl / MAX_HEARTBEATS_PER_TTL;
+        self.sent_at.map_or(now, |sent| now.max(sent + min_interval))
     }
 }
 

@@ -311,6 +311,7 @@ impl LeaseMachine {
             term.unanswered.retain(|renewal| renewal.request != request);
             term.exclusive_time = Duration::ZERO;
         }
+
         if let Some(sent_at) = self.renewal_sent_at(request) {
             let is_confirming = matches!(self.phase, Phase::Confirming { .. });
             if is_confirming
@@ -331,6 +332,7 @@ impl LeaseMachine {
             };
             return self.set_renewal(RenewalState::At(now + wait));
         }
+
         let delay = self.retry_backoff.next(&mut self.random);
         if let Phase::Releasing(releasing) = &mut self.phase
             && releasing.in_flight == Some(request)

@@ -17,7 +17,7 @@ use crate::time::Moment;
 use crate::trust::{DEFAULT_TTL, LeaseTiming};
 
 /// Changes within this interval are coalesced into one heartbeat.
-const COALESCE: Duration = Duration::from_millis(2);
+const COALESCE_INTERVAL: Duration = Duration::from_millis(2);
 /// The initial retry delay. It doubles up to [`LeaseTiming::max_retry_delay`].
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -33,14 +33,27 @@ enum Phase {
 #[derive(Debug, Clone, Default)]
 struct JoiningState {
     send_at: Moment,
-    in_flight: Option<(u64, Moment)>,
-    /// The incarnation that is using our name, and the last heartbeat sequence number we saw from
-    /// it.
-    incumbent: Option<(Incarnation, u64)>,
+    in_flight: Option<PendingJoin>,
+    incumbent: Option<Incumbent>,
     /// Our previous incarnation, if the store still considers it live. It must leave before we can
     /// rejoin (S12).
-    resign: Option<Incarnation>,
-    resigning: Option<u64>,
+    abandoned: Option<Incarnation>,
+    /// The id of the in-flight leave request for that incarnation.
+    leave_request: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct PendingJoin {
+    request: u64,
+    sent_at: Moment,
+}
+
+/// The incarnation that is using our name.
+#[derive(Debug, Clone, Copy)]
+struct Incumbent {
+    incarnation: Incarnation,
+    /// The last heartbeat sequence number we saw from it.
+    beat: u64,
 }
 
 #[derive(Debug, Clone)]
@@ -56,9 +69,15 @@ struct JoinedState {
     in_flight: BTreeMap<u64, Moment>,
     /// Zero unless the latest response was slow, and no heartbeat has failed or been repeated since.
     exclusive_time: Duration,
-    /// A new store identity that hasn't been verified yet, and the trust window's new deadline once
-    /// the documents have been reread.
-    unverified: Option<(MemoryId, Moment)>,
+    unverified: Option<UnverifiedIdentity>,
+}
+
+/// A new store identity that hasn't been verified yet.
+#[derive(Debug, Clone)]
+struct UnverifiedIdentity {
+    identity: MemoryId,
+    /// The trust window's new deadline once the documents have been reread.
+    until: Moment,
 }
 
 #[derive(Debug, Clone)]
@@ -80,7 +99,7 @@ pub struct Membership {
     /// The number of consecutive failures in the current phase.
     failures: u32,
     /// Our latest incarnation. It is never reused (G1), and the next one must be higher (K1).
-    last: Option<Incarnation>,
+    last_incarnation: Option<Incarnation>,
     /// Actions collected during the current step.
     actions: Vec<MembershipAction>,
 }
@@ -95,7 +114,7 @@ impl Membership {
             requests: 0,
             beats: 0,
             failures: 0,
-            last: None,
+            last_incarnation: None,
             actions: Vec::new(),
         }
     }
@@ -106,9 +125,10 @@ impl Membership {
         // Check for expiry first, so that a late event can't revive the membership (T2).
         if matches!(&self.phase, Phase::Joined(joined) if now >= joined.until) {
             // The store may consider us live for the rest of the safety margin. We never resume an
-            // abandoned incarnation, so wait for ours to expire in the store too.
-            let rest = self.timing.margin() + self.timing.ttl() / 500;
-            self.end(now, LostCause::Expired, rest);
+            // abandoned incarnation, so wait for ours to expire in the store too. The extra 0.2% of
+            // the TTL allows for drift on both clocks.
+            let wait = self.timing.margin() + self.timing.ttl() / 500;
+            self.end(now, LostCause::Expired, wait);
         }
         match event {
             MembershipEvent::JoinAnswered { request, answer } => {
@@ -127,7 +147,7 @@ impl Membership {
             }
             MembershipEvent::DocumentsRead(identity) => self.verified(&identity),
             MembershipEvent::Rejoin => self.rejoin(now),
-            MembershipEvent::WorkGone => self.resign(),
+            MembershipEvent::WorkGone => self.leave_abandoned(),
             MembershipEvent::Leave => self.leave(now),
             MembershipEvent::Tick => {}
         }
@@ -140,7 +160,7 @@ impl Membership {
         match &self.phase {
             Phase::Joining(joining) => Some(match joining.in_flight {
                 // Time out the in-flight request (T6).
-                Some((_, sent_at)) => self.timing.until(sent_at),
+                Some(PendingJoin { sent_at, .. }) => self.timing.until(sent_at),
                 None => joining.send_at,
             }),
             Phase::Joined(joined) => Some(self.next_beat(joined).min(joined.until)),
@@ -183,8 +203,8 @@ impl Membership {
         let timing = self.timing;
         match &mut self.phase {
             Phase::Joining(joining) => {
-                joining.in_flight = Some((request, now));
-                self.actions.push(MembershipAction::Join { request, floor: self.last });
+                joining.in_flight = Some(PendingJoin { request, sent_at: now });
+                self.actions.push(MembershipAction::Join { request, floor: self.last_incarnation });
             }
             Phase::Joined(joined) => {
                 self.beats += 1;
@@ -216,7 +236,8 @@ impl Membership {
         let Phase::Joining(joining) = &mut self.phase else {
             return; // A duplicate request already returned this incarnation.
         };
-        let Some((_, sent_at)) = joining.in_flight.take_if(|(in_flight, _)| *in_flight == request)
+        let Some(PendingJoin { sent_at, .. }) =
+            joining.in_flight.take_if(|join| join.request == request)
         else {
             return; // This request was superseded by a newer one.
         };
@@ -225,7 +246,7 @@ impl Membership {
                 // An earlier request whose response was lost may have created the incarnation.
                 let until = sent_at
                     + expires_in.min(self.timing.ttl()).saturating_sub(self.timing.margin());
-                if self.last.is_some_and(|last| incarnation <= last) || now >= until {
+                if self.last_incarnation.is_some_and(|last| incarnation <= last) || now >= until {
                     // We have already abandoned this incarnation, or its trust window expired
                     // before the response arrived.
                     joining.send_at = now + LeaseTiming::with_drift(expires_in);
@@ -234,14 +255,16 @@ impl Membership {
                 }
             }
             JoinAnswer::Taken { incarnation, beat, expires_in } => {
-                let waited = joining.incumbent.take_if(|(seen, _)| *seen == incarnation);
+                let is_beating = joining.incumbent.is_some_and(|previous| {
+                    previous.incarnation == incarnation && beat > previous.beat
+                });
                 // Don't report our own evicted incarnation as a duplicate.
-                if self.last != Some(incarnation) && waited.is_some_and(|(_, seen)| beat > seen) {
+                if self.last_incarnation != Some(incarnation) && is_beating {
                     self.actions.push(MembershipAction::Duplicate);
                 }
-                joining.incumbent = Some((incarnation, beat));
+                joining.incumbent = Some(Incumbent { incarnation, beat });
                 self.failures = 0;
-                joining.send_at = now + LeaseTiming::with_drift(expires_in) + COALESCE;
+                joining.send_at = now + LeaseTiming::with_drift(expires_in) + COALESCE_INTERVAL;
             }
             JoinAnswer::Failed(kind) => {
                 joining.send_at = now + backoff(self.timing, self.failures, kind, &mut self.random);
@@ -262,7 +285,7 @@ impl Membership {
         // window is short, send a heartbeat halfway through the rest of it.
         let first_heartbeat_at =
             (sent_at + self.timing.renew_every()).clamp(now, now + until.since(now) / 2);
-        self.last = Some(incarnation);
+        self.last_incarnation = Some(incarnation);
         self.failures = 0;
         self.phase = Phase::Joined(JoinedState {
             incarnation,
@@ -288,7 +311,7 @@ impl Membership {
         }
         if let Some(changed_at) = joined.changed_at {
             due = due.min(if joined.in_flight.is_empty() && self.failures == 0 {
-                changed_at + COALESCE
+                changed_at + COALESCE_INTERVAL
             } else {
                 joined.sent_at + self.timing.clock_check_interval()
             });
@@ -340,11 +363,9 @@ impl Membership {
         let Phase::Joined(joined) = &mut self.phase else {
             return;
         };
-        if let Some((identity, until)) =
-            joined.unverified.take_if(|(pending, _)| pending == identity)
-        {
-            joined.identity = identity;
-            extend(joined, until, &mut self.actions);
+        if let Some(verified) = joined.unverified.take_if(|pending| pending.identity == *identity) {
+            joined.identity = verified.identity;
+            extend(joined, verified.until, &mut self.actions);
         }
     }
 
@@ -357,21 +378,21 @@ impl Membership {
         let wait = LeaseTiming::with_drift(self.timing.ttl());
         self.end(now, LostCause::StoreReset, wait);
         if let Phase::Joining(joining) = &mut self.phase {
-            joining.resign = Some(incarnation);
+            joining.abandoned = Some(incarnation);
         }
     }
 
     /// Sends a leave request for an abandoned incarnation, now that its work has stopped.
-    fn resign(&mut self) {
+    fn leave_abandoned(&mut self) {
         let Phase::Joining(joining) = &mut self.phase else {
             return;
         };
-        let Some(incarnation) = joining.resign.take() else {
+        let Some(incarnation) = joining.abandoned.take() else {
             return;
         };
         self.requests += 1;
         let request = self.requests;
-        joining.resigning = Some(request);
+        joining.leave_request = Some(request);
         self.actions.push(MembershipAction::Leave { request, incarnation });
     }
 
@@ -403,8 +424,8 @@ impl Membership {
                     self.actions.push(MembershipAction::Left);
                 }
             }
-            Phase::Joining(joining) if joining.resigning == Some(request) => {
-                joining.resigning = None;
+            Phase::Joining(joining) if joining.leave_request == Some(request) => {
+                joining.leave_request = None;
                 if confirmed {
                     joining.send_at = now;
                 }
@@ -449,7 +470,7 @@ fn backoff(timing: LeaseTiming, failures: u32, kind: ErrorKind, random: &mut Std
         }
         ErrorKind::Quarantined { ends_within } => ends_within,
     };
-    let wait = wait.clamp(COALESCE, timing.max_retry_delay());
+    let wait = wait.clamp(COALESCE_INTERVAL, timing.max_retry_delay());
     random.random_range(wait / 2..=wait)
 }
 
@@ -462,10 +483,10 @@ fn renew(
     out: &mut Vec<MembershipAction>,
 ) {
     match &mut joined.unverified {
-        Some((unverified, waiting)) if *unverified == identity => *waiting = (*waiting).max(until),
+        Some(pending) if pending.identity == identity => pending.until = pending.until.max(until),
         Some(_) | None if joined.identity != identity => {
             out.push(MembershipAction::ReadDocuments(identity.clone()));
-            joined.unverified = Some((identity, until));
+            joined.unverified = Some(UnverifiedIdentity { identity, until });
         }
         // Ignore a delayed response from before the identity changed.
         Some(_) => {}

@@ -61,8 +61,7 @@ use crate::document::{BadDocument, Document, Layout, MemberLife, Mismatch};
 use crate::errors::ErrorKind;
 use crate::items::ItemList;
 use crate::member::{Eviction, Snapshot};
-use crate::names::Keyspace;
-use crate::names::MemoryId;
+use crate::names::{Keyspace, MemoryId};
 use crate::numbers::{Epoch, FencingToken};
 use crate::routing::Routing;
 use crate::strategy::Strategy;
@@ -452,7 +451,7 @@ impl Planner {
 
     fn beat(&mut self, now: Moment, term: Option<&mut PlannerTerm>, identity: MemoryId) {
         let outage = self.last_heartbeat_at.is_some_and(|last| now.since(last) >= self.config.ttl);
-        let data_lost = self.identity.as_ref().is_some_and(|known| *known != identity);
+        let data_lost = self.identity.as_ref().is_some_and(|previous| *previous != identity);
         if outage || data_lost {
             // Other members were probably affected too, so give them time to recover (G4).
             self.recovery_ends_at = now + LeaseTiming::with_drift(self.config.ttl);
@@ -536,8 +535,8 @@ impl Planner {
 
     fn resignation(&self, now: Moment, term: &PlannerTerm, cause: ResignCause) -> PlannerAction {
         let ttl = self.config.ttl;
-        // A long rest only helps if another member could do better (S9). An outage or quarantine
-        // that stopped our heartbeats has probably stopped theirs too.
+        // A long cooldown only helps if another member could do better (S9). An outage or
+        // quarantine that stopped our heartbeats has probably stopped theirs too.
         let others_can_plan =
             self.recovery_until(now).is_none() && !term.is_alone(&self.config.keyspace);
         let cool_down = match &cause {

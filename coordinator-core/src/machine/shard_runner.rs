@@ -163,14 +163,15 @@ pub struct ShardRunner {
     serving: bool,
     membership: Option<TrustedIncarnation>,
     /// This member's latest incarnation, even if it has ended.
-    last: Option<Incarnation>,
+    last_incarnation: Option<Incarnation>,
+    /// The newest epoch that this incarnation has acted on.
     seen: Epoch,
     /// Whether `assigned` reflects the document at epoch `seen`.
-    acted: bool,
+    is_up_to_date: bool,
     /// The shards that the newest document assigns to this incarnation.
     assigned: AssignedShards,
     /// The new store identity, if it has changed and the document hasn't been reread yet.
-    unread: Option<MemoryId>,
+    unverified_identity: Option<MemoryId>,
     runs: BTreeMap<(ShardId, Epoch), RunState>,
     /// Grants whose work stalled, and when to restart each one if it hasn't been revoked (N4).
     stalled: BTreeMap<(ShardId, Epoch), Moment>,
@@ -187,11 +188,11 @@ impl ShardRunner {
             config: ShardRunnerConfig::new(Duration::ZERO),
             serving: false,
             membership: None,
-            last: None,
+            last_incarnation: None,
             seen: Epoch::default(),
-            acted: false,
+            is_up_to_date: false,
             assigned: AssignedShards::default(),
-            unread: None,
+            unverified_identity: None,
             runs: BTreeMap::new(),
             stalled: BTreeMap::new(),
             reported: KeyspaceReport::default(),
@@ -213,7 +214,7 @@ impl ShardRunner {
             ShardRunnerEvent::MembershipLost(cause) => self.lose(cause),
             ShardRunnerEvent::MemoryChanged(identity) => {
                 if self.membership.is_some() {
-                    self.unread = Some(identity);
+                    self.unverified_identity = Some(identity);
                     self.actions.push(ShardRunnerAction::Read);
                 }
             }
@@ -341,11 +342,11 @@ impl ShardRunner {
         // The same incarnation can reappear if it was renewed in time but we were notified late.
         // Its work then restarts. A new incarnation has a fresh record in the store, so its report
         // starts out empty.
-        if self.last != Some(incarnation) {
+        if self.last_incarnation != Some(incarnation) {
             self.seen = Epoch::default();
             self.reported = KeyspaceReport::default();
         }
-        self.last = Some(incarnation);
+        self.last_incarnation = Some(incarnation);
         if now < until {
             self.membership = Some(TrustedIncarnation { incarnation, until });
             self.actions.push(ShardRunnerAction::Read);
@@ -355,19 +356,19 @@ impl ShardRunner {
     /// Cancels all work. The driver reports when it has actually stopped.
     fn lose(&mut self, cause: LostCause) {
         self.membership = None;
-        self.unread = None;
+        self.unverified_identity = None;
         self.assigned = AssignedShards::default();
-        self.acted = false;
+        self.is_up_to_date = false;
         self.stalled.clear();
         self.cancel_where(cause, |_, _, _| true);
     }
 
-    fn read(&mut self, now: Moment, document: Option<Box<Document>>, under: MemoryId) {
+    fn read(&mut self, now: Moment, document: Option<Box<Document>>, identity: MemoryId) {
         if self.membership.is_none() {
             return; // The next incarnation will reread the document.
         }
         let epoch = document.as_ref().map_or(Epoch::default(), |document| document.epoch);
-        if self.unread.as_ref() == Some(&under) {
+        if self.unverified_identity.as_ref() == Some(&identity) {
             if epoch < self.seen {
                 // The store lost assignments that we already acted on, so our shards may be granted
                 // to other members once the quarantine ends (S12).
@@ -375,10 +376,10 @@ impl ShardRunner {
                 self.actions.push(ShardRunnerAction::LeaveAndRejoin);
                 return;
             }
-            self.unread = None;
-            self.actions.push(ShardRunnerAction::Verified(under));
+            self.unverified_identity = None;
+            self.actions.push(ShardRunnerAction::Verified(identity));
         }
-        let is_new = epoch > self.seen || (epoch == self.seen && !self.acted);
+        let is_new = epoch > self.seen || (epoch == self.seen && !self.is_up_to_date);
         if is_new && let Some(document) = document {
             self.act_on(now, &document);
         }
@@ -390,7 +391,8 @@ impl ShardRunner {
         let assigned = self.assigned_in(document);
         let overlap = self.config.overlap && !assigned.granted.is_empty();
         self.cancel_where(LostCause::Superseded, |shard, token, _| {
-            !assigned.grants(shard, token) && !assigned.revokes(shard, token) && !overlap
+            let is_ours = assigned.grants(shard, token) || assigned.revokes(shard, token);
+            !is_ours && !overlap
         });
         let deadline = now + self.config.drain_timeout;
         self.drain_where(deadline, |shard, token| !assigned.grants(shard, token));
@@ -398,7 +400,7 @@ impl ShardRunner {
         self.assigned = assigned;
         self.start_granted(now);
         self.seen = document.epoch;
-        self.acted = true;
+        self.is_up_to_date = true;
         self.report();
     }
 
@@ -438,11 +440,12 @@ impl ShardRunner {
     }
 
     fn ended(&mut self, now: Moment, runs: &[(ShardId, Epoch)]) {
-        let shards: Vec<ShardId> = runs
-            .iter()
-            .filter(|run| self.runs.remove(run).is_some())
-            .map(|(shard, _)| *shard)
-            .collect();
+        let mut shards = Vec::new();
+        for &(shard, token) in runs {
+            if self.runs.remove(&(shard, token)).is_some() {
+                shards.push(shard);
+            }
+        }
         if shards.is_empty() {
             return;
         }
@@ -499,9 +502,9 @@ impl ShardRunner {
         self.runs.range(any_token).next().is_some()
     }
 
-    fn drain_where(&mut self, deadline: Moment, which: impl Fn(ShardId, Epoch) -> bool) {
+    fn drain_where(&mut self, deadline: Moment, predicate: impl Fn(ShardId, Epoch) -> bool) {
         for (&(shard, token), run) in &mut self.runs {
-            if *run == RunState::Running && which(shard, token) {
+            if *run == RunState::Running && predicate(shard, token) {
                 *run = RunState::Draining { deadline };
                 self.actions.push(ShardRunnerAction::Drain { shard, token, deadline });
             }
@@ -535,9 +538,13 @@ impl ShardRunner {
         );
     }
 
-    fn cancel_where(&mut self, cause: LostCause, which: impl Fn(ShardId, Epoch, RunState) -> bool) {
+    fn cancel_where(
+        &mut self,
+        cause: LostCause,
+        predicate: impl Fn(ShardId, Epoch, RunState) -> bool,
+    ) {
         for (&(shard, token), run) in &mut self.runs {
-            if *run != RunState::Canceled && which(shard, token, *run) {
+            if *run != RunState::Canceled && predicate(shard, token, *run) {
                 *run = RunState::Canceled;
                 self.actions.push(ShardRunnerAction::Cancel { shard, token, cause });
             }

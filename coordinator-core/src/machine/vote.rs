@@ -71,7 +71,7 @@ impl ClockOffset {
 
     /// Converts a timestamp from the steady clock to the main clock, assuming that the main clock
     /// doesn't jump again.
-    fn now(&self, steady: Moment) -> Moment {
+    fn to_main_clock(self, steady: Moment) -> Moment {
         self.now + steady.since(self.steady)
     }
 }
@@ -99,13 +99,13 @@ pub struct Vote<R = StdRng> {
     /// The highest term this voter has seen. It is included in every reply (V8).
     highest: u64,
     /// Our vote in `term` (V6).
-    voted: Option<(MemberId, LeaderId)>,
+    voted_for: Option<(MemberId, LeaderId)>,
     /// The leader we follow in `term`.
     leader_of_term: Option<LeaderId>,
     promise: Option<Promise>,
     /// The most recent leader known to have resigned. Any delayed messages from it are ignored
     /// (V7).
-    ended: Option<LeaderId>,
+    resigned_leader: Option<LeaderId>,
     /// The last term that this member has won.
     won_term: Option<u64>,
     /// When the startup abstention period ends, on the steady clock. Until then, the voter neither
@@ -139,10 +139,10 @@ impl<R: Rng> Vote<R> {
             role: Role::Following,
             term: 0,
             highest: 0,
-            voted: None,
+            voted_for: None,
             leader_of_term: None,
             promise: None,
-            ended: None,
+            resigned_leader: None,
             won_term: None,
             abstains_until: at.steady + window,
             clock_offset: ClockOffset::at(at),
@@ -192,8 +192,9 @@ impl<R: Rng> Vote<R> {
             Role::Campaigning(ballot) => Some(ballot.requested_at + self.config.trust.window()),
             Role::Leading(state) => Some(state.deadline(&self.config.trust)),
         };
-        let campaign = (self.wants_to_lead && self.is_voter() && !self.is_leading())
-            .then(|| self.clock_offset.now(self.promised_until()).max(self.campaign_at));
+        let campaign = self
+            .may_campaign()
+            .then(|| self.clock_offset.to_main_clock(self.promised_until()).max(self.campaign_at));
         let confirming = self.confirming.values().map(|waiting| waiting.until).min();
         let repeat = self.repeat_at();
         let leader = self.leader.as_ref().map(|leader| leader.until);
@@ -238,7 +239,7 @@ impl<R: Rng> Vote<R> {
     /// Returns the quorum size: a majority of the known voters, including this member.
     pub fn quorum(&self) -> usize {
         let names = self.config.electorate.names();
-        let count = names.len() + usize::from(!names.contains(&self.config.me));
+        let count = if names.contains(&self.config.me) { names.len() } else { names.len() + 1 };
         count / 2 + 1
     }
 
@@ -251,7 +252,7 @@ impl<R: Rng> Vote<R> {
             return Ok(());
         };
         state.check(&self.config.trust)?;
-        let own = self.own_id(state.term);
+        let own_id = self.own_id(state.term);
         if state.term != self.term {
             return Err(format!(
                 "leading term {}, but the current term is {}",
@@ -260,7 +261,7 @@ impl<R: Rng> Vote<R> {
         }
         // The leader is bound by its own ack, just like any other voter.
         match (state.trusted_until, self.promise) {
-            (Some(_), Some(promise)) if promise.to == own => Ok(()),
+            (Some(_), Some(promise)) if promise.to == own_id => Ok(()),
             (Some(until), promise) => {
                 Err(format!("trusted until {until:?}, but promised to follow {promise:?}"))
             }
@@ -346,6 +347,10 @@ impl<R: Rng> Vote<R> {
         matches!(self.role, Role::Leading(_))
     }
 
+    fn may_campaign(&self) -> bool {
+        self.wants_to_lead && self.is_voter() && !self.is_leading()
+    }
+
     /// Returns whether all our promises have expired.
     fn is_free(&self, at: ClockReading) -> bool {
         at.steady >= self.promised_until()
@@ -360,8 +365,8 @@ impl<R: Rng> Vote<R> {
     /// Cancels our promise if it was made to the leader that resigned (V7).
     fn void_promises_to(&mut self, leader_id: LeaderId) {
         self.promise.take_if(|promise| promise.to == leader_id);
-        if self.ended.is_none_or(|ended| ended.term <= leader_id.term) {
-            self.ended = Some(leader_id);
+        if self.resigned_leader.is_none_or(|resigned| resigned.term <= leader_id.term) {
+            self.resigned_leader = Some(leader_id);
         }
     }
 

@@ -158,25 +158,25 @@ impl HeartbeatBody {
             asks,
             fixed,
             profile: Profile {
-                metadata: metadata(input)?,
+                metadata: read_metadata(input)?,
                 zone,
                 weight,
-                keyspaces: keyspaces(input)?,
+                keyspaces: read_keyspaces(input)?,
                 format,
             },
         })
     }
 }
 
-fn metadata(input: &mut Reader<'_>) -> Result<BTreeMap<String, String>, WireError> {
+fn read_metadata(input: &mut Reader<'_>) -> Result<BTreeMap<String, String>, WireError> {
     const FIELD: &str = "metadata";
-    let mut left = MAX_METADATA_BYTES;
+    let mut bytes_left = MAX_METADATA_BYTES;
     let mut metadata: BTreeMap<String, String> = BTreeMap::new();
     for _ in 0..input.count(FIELD, MAX_METADATA_BYTES)? {
-        let key = input.text(FIELD, 0..=left)?;
-        left -= key.len();
-        let value = input.text(FIELD, 0..=left)?;
-        left -= value.len();
+        let key = input.text(FIELD, 0..=bytes_left)?;
+        bytes_left -= key.len();
+        let value = input.text(FIELD, 0..=bytes_left)?;
+        bytes_left -= value.len();
         let is_sorted = metadata.last_key_value().is_none_or(|(last, _)| last.as_str() < key);
         if !is_sorted {
             return Err(WireError::Malformed { field: FIELD });
@@ -186,7 +186,7 @@ fn metadata(input: &mut Reader<'_>) -> Result<BTreeMap<String, String>, WireErro
     Ok(metadata)
 }
 
-fn keyspaces(input: &mut Reader<'_>) -> Result<BTreeSet<Keyspace>, WireError> {
+fn read_keyspaces(input: &mut Reader<'_>) -> Result<BTreeSet<Keyspace>, WireError> {
     const FIELD: &str = "keyspaces";
     let mut keyspaces: BTreeSet<Keyspace> = BTreeSet::new();
     for _ in 0..input.count(FIELD, MAX_KEYSPACES)? {

@@ -33,8 +33,8 @@ struct Peer {
     age: Duration,
     received_at: Moment,
     /// When the peer's last message arrived, adjusted for local pauses.
-    since: Moment,
-    joined: Moment,
+    silent_since: Moment,
+    joined_at: Moment,
     /// Whether the peer has timed out but we haven't yet received a message confirming that our own
     /// connection works.
     suspected: bool,
@@ -58,7 +58,7 @@ impl Peer {
         self.member.beat = message.beat;
         self.age = self.age_at(now).max(message.age);
         self.received_at = now;
-        self.since = now;
+        self.silent_since = now;
         self.suspected = false;
         if self.member.profile == beat.profile && self.member.ttl == beat.ttl {
             return PeerChange::Nothing;
@@ -75,7 +75,7 @@ impl Peer {
 struct PreviousInstance {
     /// Whether the instance sent a goodbye message, in which case any further messages from it are
     /// stale.
-    left: bool,
+    has_left: bool,
     reported: bool,
     received_at: Moment,
 }
@@ -99,30 +99,33 @@ impl PeerTable {
     }
 
     /// Handles a message from a member with a different name than ours.
-    pub(super) fn note(&mut self, now: Moment, message: &HeartbeatMessage) -> PeerChange {
+    pub(super) fn handle_message(&mut self, now: Moment, message: &HeartbeatMessage) -> PeerChange {
         let MessageKind::Beat(beat) = &message.word else {
             return self.goodbye(now, &message.id, message.instance);
         };
-        let Some(known) = self.peers.get_mut(&message.id) else {
+        let Some(peer) = self.peers.get_mut(&message.id) else {
             return self.add_peer(now, message, beat);
         };
-        let incumbent = known.member.instance;
-        let joined = known.joined;
+        let incumbent = peer.member.instance;
+        let joined_at = peer.joined_at;
         if incumbent == message.instance {
-            return known.update(now, message, beat, self.min_timeout);
+            return peer.update(now, message, beat, self.min_timeout);
         }
-        // If two instances share a name, the newer one wins.
-        let order = (message.age, incumbent).cmp(&(known.age_at(now), message.instance));
-        if order.is_lt() && !self.previous.contains_key(&message.instance) {
-            self.remember(now, incumbent, false);
+
+        // If two instances share a name, the newer one wins. Ties go to the higher instance id.
+        let is_newer = (message.age, incumbent) < (peer.age_at(now), message.instance);
+        if is_newer && !self.previous.contains_key(&message.instance) {
+            self.remember(now, incumbent);
             self.peers.remove(&message.id);
             return self.add_peer(now, message, beat);
         }
+
         // Until one timeout period has elapsed, this could be a delayed message from before the
         // restart.
-        let is_settled = now.since(joined) >= self.min_timeout;
-        let previous = self.remember(now, message.instance, false);
-        if is_settled && !previous.left && !std::mem::replace(&mut previous.reported, true) {
+        let is_settled = now.since(joined_at) >= self.min_timeout;
+        let previous = self.remember(now, message.instance);
+        if is_settled && !previous.has_left && !previous.reported {
+            previous.reported = true;
             return PeerChange::Duplicate;
         }
         PeerChange::Nothing
@@ -132,20 +135,20 @@ impl PeerTable {
     /// that our own connection works.
     pub(super) fn expire(&mut self, now: Moment) -> bool {
         let before = self.peers.len();
-        self.peers.retain(|_, peer| now.since(peer.since) < peer.timeout);
+        self.peers.retain(|_, peer| now.since(peer.silent_since) < peer.timeout);
         self.peers.len() < before
     }
 
     /// Marks timed-out peers as suspect, and returns whether there are any new suspects.
     pub(super) fn suspect(&mut self, now: Moment) -> bool {
-        let mut any = false;
+        let mut has_new_suspects = false;
         for peer in self.peers.values_mut() {
-            if !peer.suspected && now.since(peer.since) >= peer.timeout {
+            if !peer.suspected && now.since(peer.silent_since) >= peer.timeout {
                 peer.suspected = true;
-                any = true;
+                has_new_suspects = true;
             }
         }
-        any
+        has_new_suspects
     }
 
     /// Returns when the next peer times out.
@@ -153,21 +156,21 @@ impl PeerTable {
         self.peers
             .values()
             .filter(|peer| !peer.suspected)
-            .map(|peer| peer.since + peer.timeout)
+            .map(|peer| peer.silent_since + peer.timeout)
             .min()
     }
 
     /// Extends every peer's timeout by the length of a local pause.
     pub(super) fn exclude_pause(&mut self, now: Moment, duration: Duration) {
         for peer in self.peers.values_mut() {
-            peer.since = (peer.since + duration).min(now);
+            peer.silent_since = (peer.silent_since + duration).min(now);
             peer.suspected = false;
         }
     }
 
     pub(super) fn restart_timeouts(&mut self, now: Moment) {
         for peer in self.peers.values_mut() {
-            peer.since = now;
+            peer.silent_since = now;
             peer.suspected = false;
         }
     }
@@ -180,7 +183,7 @@ impl PeerTable {
     pub(super) fn members(&self, now: Moment) -> impl Iterator<Item = Member> {
         self.peers.values().map(move |peer| Member {
             state: MemberState::Live {
-                expires_in: peer.timeout.saturating_sub(now.since(peer.since)),
+                expires_in: peer.timeout.saturating_sub(now.since(peer.silent_since)),
                 evicted: false,
             },
             ..peer.member.clone()
@@ -194,15 +197,15 @@ impl PeerTable {
         if self.peers.contains_key(me) {
             return Err("the peer table contains this member");
         }
-        if self.peers.values().any(|peer| peer.since > now) {
+        if self.peers.values().any(|peer| peer.silent_since > now) {
             return Err("a peer's last message is in the future");
         }
         Ok(())
     }
 
     fn goodbye(&mut self, now: Moment, id: &MemberId, instance: Instance) -> PeerChange {
-        self.remember(now, instance, true);
-        if self.peers.get(id).map(|known| known.member.instance) != Some(instance) {
+        self.remember(now, instance).has_left = true;
+        if self.peers.get(id).map(|peer| peer.member.instance) != Some(instance) {
             return PeerChange::Nothing;
         }
         self.peers.remove(id);
@@ -215,7 +218,7 @@ impl PeerTable {
         message: &HeartbeatMessage,
         beat: &HeartbeatBody,
     ) -> PeerChange {
-        if self.previous.get(&message.instance).is_some_and(|previous| previous.left) {
+        if self.previous.get(&message.instance).is_some_and(|previous| previous.has_left) {
             return PeerChange::Nothing;
         }
         // This member counts toward the limit too.
@@ -236,17 +239,17 @@ impl PeerTable {
             timeout: beat.ttl.max(self.min_timeout),
             age: message.age,
             received_at: now,
-            since: now,
-            joined: now,
+            silent_since: now,
+            joined_at: now,
             suspected: false,
         };
         self.peers.insert(message.id.clone(), peer);
         PeerChange::Changed
     }
 
-    fn remember(&mut self, now: Moment, instance: Instance, left: bool) -> &mut PreviousInstance {
-        let duration = self.min_timeout * 2;
-        self.previous.retain(|_, previous| now.since(previous.received_at) <= duration);
+    fn remember(&mut self, now: Moment, instance: Instance) -> &mut PreviousInstance {
+        let retention = self.min_timeout * 2;
+        self.previous.retain(|_, previous| now.since(previous.received_at) <= retention);
         if self.previous.len() >= MAX_MEMBERS && !self.previous.contains_key(&instance) {
             let oldest = self.previous.iter().min_by_key(|(_, previous)| previous.received_at);
             if let Some((&oldest, _)) = oldest {
@@ -254,11 +257,10 @@ impl PeerTable {
             }
         }
         let previous = self.previous.entry(instance).or_insert(PreviousInstance {
-            left,
+            has_left: false,
             reported: false,
             received_at: now,
         });
-        previous.left |= left;
         previous.received_at = now;
         previous
     }

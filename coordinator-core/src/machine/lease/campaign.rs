@@ -206,7 +206,8 @@ impl LeaseMachine {
             return false;
         };
         let ttl = self.config.trust.ttl();
-        if now.since(*unconfirmed_since.get_or_insert(sent_at)) < ttl {
+        let first_sent_at = *unconfirmed_since.get_or_insert(sent_at);
+        if now.since(first_sent_at) < ttl {
             return false;
         }
         *unconfirmed_since = None;
@@ -257,6 +258,7 @@ impl LeaseMachine {
         } else {
             self.unresolved.denied();
         }
+
         if kind == ErrorKind::Rejected || self.config.patience == Patience::Once {
             if self.unresolved == Unresolved::Nothing && !self.intent.is_withdrawn() {
                 return self.finish(Outcome::NoAnswer(kind));
@@ -266,6 +268,7 @@ impl LeaseMachine {
         if self.is_withdrawal_complete(now) {
             return self.finish(Outcome::Withdrawn);
         }
+
         self.phase = Phase::Waiting { retry_at: now + wait };
         if !self.intent.is_withdrawn() {
             // A hint may arrive sooner, for example when the store recovers or we win a vote.

@@ -17,7 +17,7 @@ pub(super) fn propose(
 ) -> Option<Proposal> {
     let now = view.input.now;
     let config = view.input.config;
-    let present = recipients(view, &view.participants, false);
+    let present = recipients(view, &view.participants, AwayOwners::Exclude);
     let Some(current) = view.input.document else {
         planned.accept(now, view.participants.clone());
         let first = Document::new(FencingToken::default(), Layout::Dense, config.routing);
@@ -37,7 +37,7 @@ pub(super) fn propose(
             return Some(proposal);
         }
         if config.handoff == Handoff::Immediate {
-            let wanted = recipients(view, &participants, false);
+            let wanted = recipients(view, &participants, AwayOwners::Exclude);
             return Some(new_split(current, &wanted, ended_owners(view, current)));
         }
     }
@@ -69,17 +69,24 @@ pub(super) fn wanted_split(
             return all;
         }
     }
-    recipients(view, participants, true)
+    recipients(view, participants, AwayOwners::Include)
+}
+
+/// Whether absent members that still own a shard count as recipients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum AwayOwners {
+    Include,
+    Exclude,
 }
 
 /// Returns the members that get a shard, in order. A flapping member can only keep or reclaim its
-/// own shard (S7). If `include_away` is set, the result includes absent members that still own a
-/// shard.
+/// own shard (S7).
 fn recipients(
     view: &PlanningView<'_>,
     participants: &[Participant],
-    include_away: bool,
+    away_owners: AwayOwners,
 ) -> Vec<Participant> {
+    let include_away = away_owners == AwayOwners::Include;
     let owners = || view.input.document.into_iter().flat_map(owners).flatten();
     let owns_shard =
         |participant: &Participant| owners().any(|owner| *owner == participant.member_key);
@@ -136,10 +143,11 @@ fn with_returned_members(
     current: &Document,
     wanted: &[Participant],
 ) -> Option<Proposal> {
-    let is_lost = view.input.floor.is_some_and(|floor| floor > current.epoch);
-    if wanted.len() != current.slots.len() || is_lost {
+    let is_rolled_back = view.input.floor.is_some_and(|floor| floor > current.epoch);
+    if wanted.len() != current.slots.len() || is_rolled_back {
         return None;
     }
+
     let mut document = current.clone();
     let mut ended = Vec::new();
     for (slot, participant) in current.slots.iter().zip(wanted) {
@@ -148,12 +156,13 @@ fn with_returned_members(
         if *member_key == participant.member_key {
             continue;
         }
-        let is_back = member_key.id() == participant.member_key.id()
+        let has_rejoined = member_key.id() == participant.member_key.id()
             && participant.availability == Availability::Live;
-        let is_above = slot.token()?.get() < participant.member_key.incarnation().get();
+        let is_above_token = slot.token()?.get() < participant.member_key.incarnation().get();
         let supports_reclaim =
             view.record(&participant.member_key)?.profile.format >= MEMBER_FORMAT;
-        if !(is_back && is_above && supports_reclaim) || view.status(index) != OwnerStatus::Ended {
+        let can_reclaim = has_rejoined && is_above_token && supports_reclaim;
+        if !can_reclaim || view.status(index) != OwnerStatus::Ended {
             return None;
         }
         *document.members.get_mut(usize::from(index))? = participant.member_key.clone();

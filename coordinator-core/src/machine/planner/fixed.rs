@@ -117,7 +117,9 @@ fn run_strategy(
     target.resize(held.len(), None);
     for (target, held) in target.iter_mut().zip(held) {
         let participant = target.and_then(|index| participants.get(usize::from(index)));
-        if !participant.is_some_and(|participant| participant.receives || target == held) {
+        let is_valid =
+            participant.is_some_and(|participant| participant.receives || target == held);
+        if !is_valid {
             *target = None;
         }
     }
@@ -143,15 +145,16 @@ struct AssignmentBuilder<'a> {
     /// Each participant's position in `incarnations`.
     positions: Vec<usize>,
     /// For each entry in `incarnations`, its index in the new document.
-    written: Vec<Option<MemberIndex>>,
+    new_indexes: Vec<Option<MemberIndex>>,
     members: Vec<MemberLife>,
     slots: Vec<Slot>,
+    /// For each of the old document's members, whether the swap treats it as ended.
     ended: Vec<bool>,
     summary: Summary,
     /// Whether any change was caused by something other than an ack.
-    urgent: bool,
+    is_urgent: bool,
     /// Whether any ack is still outstanding.
-    awaiting: bool,
+    awaits_acks: bool,
 }
 
 impl<'a> AssignmentBuilder<'a> {
@@ -164,23 +167,25 @@ impl<'a> AssignmentBuilder<'a> {
         let old_positions: BTreeMap<_, _> = incarnations.iter().copied().zip(0..).collect();
         let mut positions = Vec::with_capacity(participants.len());
         for Participant { member_key, .. } in participants {
-            positions.push(old_positions.get(member_key).copied().unwrap_or_else(|| {
+            if let Some(&position) = old_positions.get(member_key) {
+                positions.push(position);
+            } else {
+                positions.push(incarnations.len());
                 incarnations.push(member_key);
-                incarnations.len() - 1
-            }));
+            }
         }
         Self {
             view,
             participants,
-            written: vec![None; incarnations.len()],
+            new_indexes: vec![None; incarnations.len()],
             incarnations,
             positions,
             members: Vec::new(),
             slots: Vec::with_capacity(document.slots.len()),
             ended: vec![false; document.members.len()],
             summary: Summary::default(),
-            urgent: false,
-            awaiting: false,
+            is_urgent: false,
+            awaits_acks: false,
         }
     }
 
@@ -195,7 +200,7 @@ impl<'a> AssignmentBuilder<'a> {
                 }
                 OwnerStatus::Live => {
                     self.summary.revoked += 1;
-                    self.urgent = true;
+                    self.is_urgent = true;
                     self.revoke(member, token, THIS_SWAP, target)
                 }
                 OwnerStatus::Ended => self.release_dead_owner(member, slot, target),
@@ -215,7 +220,7 @@ impl<'a> AssignmentBuilder<'a> {
                 | OwnerStatus::Recovering
                 | OwnerStatus::Missing
                 | OwnerStatus::Unknown => {
-                    self.awaiting = true;
+                    self.awaits_acks = true;
                     self.revoke(member, token, since, target)
                 }
             },
@@ -253,7 +258,7 @@ impl<'a> AssignmentBuilder<'a> {
         if let Some(ended) = self.ended.get_mut(usize::from(member)) {
             *ended = true;
         }
-        self.urgent = true;
+        self.is_urgent = true;
         self.hand_over(slot, target)
     }
 
@@ -265,7 +270,7 @@ impl<'a> AssignmentBuilder<'a> {
         let reserved = match target.map(|index| (index, availability(index))) {
             Some((participant, Availability::Live)) => {
                 self.summary.granted += 1;
-                self.urgent |= is_free;
+                self.is_urgent |= is_free;
                 return Slot::Owned {
                     member: self.participant_index(participant),
                     token: THIS_SWAP,
@@ -274,7 +279,9 @@ impl<'a> AssignmentBuilder<'a> {
             Some((participant, Availability::Away)) => Some(self.participant_index(participant)),
             Some((_, Availability::Recovering)) | None => None,
         };
-        self.summary.freed += usize::from(!is_free);
+        if !is_free {
+            self.summary.freed += 1;
+        }
         Slot::Free { reserved }
     }
 
@@ -291,7 +298,7 @@ impl<'a> AssignmentBuilder<'a> {
 
     /// Returns a member's index in the new document, adding the member on first use.
     fn index(&mut self, position: usize) -> MemberIndex {
-        *self.written[position].get_or_insert_with(|| {
+        *self.new_indexes[position].get_or_insert_with(|| {
             self.members.push(self.incarnations[position].clone());
             // Saturating is safe, because the encoder rejects a table this long.
             MemberIndex::try_from(self.members.len() - 1).unwrap_or(MemberIndex::MAX)
@@ -309,7 +316,7 @@ impl<'a> AssignmentBuilder<'a> {
         Proposal {
             document: Document { members: self.members, slots: self.slots, ..current.clone() },
             ended,
-            awaits_more_acks: self.awaiting && !self.urgent,
+            awaits_more_acks: self.awaits_acks && !self.is_urgent,
             summary: self.summary,
         }
     }

@@ -39,12 +39,12 @@ pub fn unowned_item_set(
     let empty =
         Document::new(planner, Layout::Fixed { shards: 1 }, Routing::default()).with_items([None]);
     let room = room(&empty, limit);
-    let mut encoded = 0;
-    let mut reserved = 0;
+    let mut encoded_bytes = 0;
+    let mut reserved_bytes = 0;
     let excess = items.iter().position(|name| {
-        encoded += new_item_bytes(name);
-        reserved += item_bytes(name);
-        encoded > room || reserved > ITEM_SET_BYTES
+        encoded_bytes += new_item_bytes(name);
+        reserved_bytes += item_bytes(name);
+        encoded_bytes > room || reserved_bytes > ITEM_SET_BYTES
     });
     match excess {
         Some(fitting) => Err(fitting),
@@ -68,14 +68,16 @@ pub(super) fn fit(proposal: &mut Proposal, limit: usize) {
     let document = &mut proposal.document;
     let summary = &mut proposal.summary;
     let fits = |trial: &Document| trial.encoded_len() <= limit;
+    let moves = slots_where(
+        document,
+        |slot| matches!(slot, Slot::Revoking { since, next: Some(_), .. } if is_new(*since)),
+    );
+    let removals = slots_where(
+        document,
+        |slot| matches!(slot, Slot::Revoking { since, next: None, .. } if is_new(*since)),
+    );
     // Moves are postponed before removals, which make room.
-    let new_revocations = [true, false].map(|is_move| {
-        slots_where(document, |slot| {
-            matches!(slot, Slot::Revoking { since, next, .. }
-                if is_new(*since) && next.is_some() == is_move)
-        })
-    });
-    let postponed = undo_until(document, &new_revocations.concat(), keep_owners, fits);
+    let postponed = undo_until(document, &[moves, removals].concat(), keep_owners, fits);
     summary.revoked = summary.revoked.saturating_sub(postponed);
 
     let leaves_room = |trial: &Document| {
@@ -109,7 +111,8 @@ fn undo_until(
     if changes.is_empty() || is_enough(document) {
         return 0;
     }
-    let (mut too_few, mut enough) = (0, changes.len());
+    let mut too_few = 0;
+    let mut enough = changes.len();
     while too_few + 1 < enough {
         let count = too_few.midpoint(enough);
         let mut trial = document.clone();

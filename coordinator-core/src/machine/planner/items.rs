@@ -29,15 +29,15 @@ pub(super) fn propose(
 ) -> Option<Proposal> {
     let stored = view.input.document;
     let config = view.input.config;
-    let known = stored.or(last_document);
+    let base_document = stored.or(last_document);
     let awaits_participants = stored.is_none() && participants.is_empty();
-    let awaits_items = known.is_none() && list.is_none();
+    let awaits_items = base_document.is_none() && list.is_none();
     if awaits_participants || awaits_items {
         return None;
     }
 
     let empty = Document::new(FencingToken::default(), config.layout, config.routing);
-    let start = stalls::without_stalled(view, known.unwrap_or(&empty));
+    let start = stalls::without_stalled(view, base_document.unwrap_or(&empty));
     let mut table = start.items.as_deref().unwrap_or(&[None]).to_vec();
     if let Some(list) = list {
         let room = item_space::room(&start, config.max_document_bytes);
@@ -79,9 +79,8 @@ fn add_items(table: &mut Vec<Name>, list: &ItemList, mut room: usize) {
     let mut bytes: usize = table.iter().flatten().map(|name| item_bytes(name)).sum();
     for name in added {
         let still_vacant = vacant.len().saturating_sub(1);
-        if bytes + item_bytes(name) + still_vacant * VACANT_BYTES > ITEM_SET_BYTES
-            || item_space::new_item_bytes(name) > room
-        {
+        let total_bytes = bytes + item_bytes(name) + still_vacant * VACANT_BYTES;
+        if total_bytes > ITEM_SET_BYTES || item_space::new_item_bytes(name) > room {
             continue;
         }
         bytes += item_bytes(name);
@@ -120,5 +119,5 @@ fn compacted(document: &Document, listed: &[Name]) -> Document {
 /// Maps the targets of a [`compacted`] document back to the original slots.
 fn expanded(placed: Vec<Option<MemberIndex>>, listed: &[Name]) -> Vec<Option<MemberIndex>> {
     let mut placed = placed.into_iter();
-    listed.iter().map(|name| name.as_ref().and_then(|_| placed.next()?)).collect()
+    listed.iter().map(|name| if name.is_some() { placed.next().flatten() } else { None }).collect()
 }

@@ -12,6 +12,8 @@ impl NextDeadline {
     }
 
     pub(super) fn at_any(&mut self, moment: Option<Moment>) {
-        self.0 = self.0.into_iter().chain(moment).min();
+        if let Some(moment) = moment {
+            self.at(moment);
+        }
     }
 }

@@ -72,15 +72,16 @@ fn only_joins(view: &PlanningView<'_>, before: &[Participant]) -> bool {
     }
 
     let stays = |participant: &Participant| {
-        find(&view.participants, &participant.member_key).is_some_and(|now| {
-            now.availability == participant.availability
-                && now.receives >= participant.receives
-                && now.cordoned == participant.cordoned
+        find(&view.participants, &participant.member_key).is_some_and(|current| {
+            let stopped_receiving = participant.receives && !current.receives;
+            current.availability == participant.availability
+                && !stopped_receiving
+                && current.cordoned == participant.cordoned
         })
     };
     let owners = view.owners(OwnerStatus::Live);
-    let known = |member_key: &&MemberLife| {
-        find(&view.participants, member_key).is_none() || find(before, member_key).is_some()
+    let is_new_participant = |member_key: &&MemberLife| {
+        find(&view.participants, member_key).is_some() && find(before, member_key).is_none()
     };
-    before.iter().all(stays) && owners.iter().all(known)
+    before.iter().all(stays) && !owners.iter().any(is_new_participant)
 }

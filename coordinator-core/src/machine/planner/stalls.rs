@@ -42,23 +42,27 @@ impl StallPenalties {
             penalties.truncate(MAX_PENALTIES_PER_SHARD);
         }
 
-        let mut ends = BTreeMap::new();
+        let mut penalty_ends = BTreeMap::new();
         for (member, until) in self.0.values().flatten() {
-            let end = ends.entry(member).or_insert(*until);
+            let end = penalty_ends.entry(member).or_insert(*until);
             *end = (*end).max(*until);
         }
-        next_deadline.at_any(ends.values().min().copied());
+        next_deadline.at_any(penalty_ends.values().min().copied());
 
         // If every eligible member is penalized, exempt the ones that stalled the longest ago.
-        let until = |participant: &Participant| ends.get(&participant.member_key).copied();
-        let exempt = participants
+        // Otherwise, `earliest_end` is `None`, which sorts before every penalty.
+        let penalty_end =
+            |participant: &Participant| penalty_ends.get(&participant.member_key).copied();
+        let earliest_end = participants
             .iter()
             .filter(|participant| participant.receives && participant.weight > 0)
-            .map(until)
+            .map(penalty_end)
             .min()
             .flatten();
         for participant in &mut participants {
-            participant.receives &= until(participant) <= exempt;
+            if penalty_end(participant) > earliest_end {
+                participant.receives = false;
+            }
         }
         participants
     }

@@ -294,7 +294,9 @@ impl PlannerTerm {
         self.members.failures = 0;
         self.members.read_at = now;
         // If a hint arrived during the read, this snapshot may already be stale.
-        self.members.refresh_at = self.members.refresh_at.map(|_| now + MIN_REFRESH_INTERVAL);
+        if self.members.refresh_at.is_some() {
+            self.members.refresh_at = Some(now + MIN_REFRESH_INTERVAL);
+        }
         self.members.cached = Some(SnapshotReply { snapshot, sent_at, received_at: now });
         self.plan.dirty = true;
     }
@@ -315,13 +317,13 @@ impl PlannerTerm {
     pub(super) fn deadline(&self) -> Moment {
         let mut next_deadline = NextDeadline(None);
         if self.document.in_flight.is_none() {
-            let ready = self.document.retry_at.unwrap_or(self.started_at);
+            let ready_at = self.document.retry_at.unwrap_or(self.started_at);
             next_deadline.at_any(match self.document.cached {
-                CachedDocument::Unread => Some(ready),
+                CachedDocument::Unread => Some(ready_at),
                 CachedDocument::Stored { .. } if self.members.cached.is_none() => None,
                 CachedDocument::Stored { .. } if self.plan.directives.is_none() => None,
-                CachedDocument::Stored { .. } if self.plan.dirty => Some(ready),
-                CachedDocument::Stored { .. } => self.plan.replan_at.map(|at| at.max(ready)),
+                CachedDocument::Stored { .. } if self.plan.dirty => Some(ready_at),
+                CachedDocument::Stored { .. } => self.plan.replan_at.map(|at| at.max(ready_at)),
             });
         }
         if self.members.in_flight.is_none() {
@@ -350,8 +352,8 @@ impl PlannerTerm {
 
     /// Returns when the last full round completed. A round consists of a heartbeat, a snapshot and,
     /// if needed, a swap (S9).
-    pub(super) fn last_round(&self, beat: Moment) -> Moment {
-        beat.max(self.started_at).min(self.members.read_at).min(self.plan.completed_at)
+    pub(super) fn last_round(&self, heartbeat_at: Moment) -> Moment {
+        heartbeat_at.max(self.started_at).min(self.members.read_at).min(self.plan.completed_at)
     }
 
     /// Requests the document and the members if they are due to be read.
@@ -361,16 +363,12 @@ impl PlannerTerm {
         requests: &mut u64,
         out: &mut Vec<PlannerAction>,
     ) {
-        let mut next = || {
+        let mut next_request = || {
             *requests += 1;
             *requests
         };
-        let ready = self.document.retry_at.is_none_or(|at| now >= at);
-        if self.document.in_flight.is_none()
-            && self.document.cached == CachedDocument::Unread
-            && ready
-        {
-            let request = next();
+        if self.document.cached == CachedDocument::Unread && self.may_send_document_request(now) {
+            let request = next_request();
             let pending = if self.has_fenced {
                 out.push(PlannerAction::Load { request });
                 PendingRequest::Load
@@ -381,7 +379,7 @@ impl PlannerTerm {
             self.document.in_flight = Some((request, pending));
         }
         if self.members.in_flight.is_none() && self.members.refresh_at.is_some_and(|at| now >= at) {
-            let request = next();
+            let request = next_request();
             self.members.refresh_at = None;
             self.members.in_flight = Some((request, now));
             out.push(PlannerAction::ReadSnapshot { request });
@@ -390,8 +388,11 @@ impl PlannerTerm {
 
     fn may_plan(&self, now: Moment) -> bool {
         let due = self.plan.dirty || self.plan.replan_at.is_some_and(|at| now >= at);
-        due && self.document.in_flight.is_none()
-            && self.document.retry_at.is_none_or(|at| now >= at)
+        due && self.may_send_document_request(now)
+    }
+
+    fn may_send_document_request(&self, now: Moment) -> bool {
+        self.document.in_flight.is_none() && self.document.retry_at.is_none_or(|at| now >= at)
     }
 
     /// Evicts members that have missed their ack deadline or have no record.
@@ -410,12 +411,13 @@ impl PlannerTerm {
         let mut causes: BTreeMap<MemberLife, EvictCause> = BTreeMap::new();
         for key in unacked {
             let since = *self.evictions.unacked_since.entry(key.clone()).or_insert(now);
-            let limit = since + LeaseTiming::with_drift(ack_timeout);
+            let ack_deadline = since + LeaseTiming::with_drift(ack_timeout);
             match view.input.recovery_until {
-                _ if now < limit => next_deadline.at(limit),
+                _ if now < ack_deadline => next_deadline.at(ack_deadline),
                 Some(until) => next_deadline.at(until),
                 None => {
-                    causes.insert(key.0, EvictCause::Overran);
+                    let (member_key, _) = key;
+                    causes.insert(member_key, EvictCause::Overran);
                 }
             }
         }
@@ -425,12 +427,12 @@ impl PlannerTerm {
 
         self.evictions.retry_at.retain(|member_key, _| causes.contains_key(member_key));
         for (member_key, cause) in causes {
-            let again = self.evictions.retry_at.entry(member_key.clone()).or_insert(now);
-            if now >= *again {
-                *again = now + config.ttl;
+            let retry_at = self.evictions.retry_at.entry(member_key.clone()).or_insert(now);
+            if now >= *retry_at {
+                *retry_at = now + config.ttl;
                 out.push(PlannerAction::Evict { life: member_key, cause });
             }
-            next_deadline.at(*again);
+            next_deadline.at(*retry_at);
         }
     }
 }
@@ -475,11 +477,17 @@ impl Planner {
                 let members = term.plan.members.update(&view, &mut next_deadline);
                 let members = term.plan.stalls.apply(&view, members, &mut next_deadline);
                 let strategy = &*self.strategy;
-                let last = self.last_document.as_ref();
+                let last_document = self.last_document.as_ref();
                 if self.config.items {
-                    items::propose(&view, &members, strategy, term.plan.items.as_ref(), last)
+                    items::propose(
+                        &view,
+                        &members,
+                        strategy,
+                        term.plan.items.as_ref(),
+                        last_document,
+                    )
                 } else {
-                    fixed::propose(&view, &members, strategy, shards, last)
+                    fixed::propose(&view, &members, strategy, shards, last_document)
                 }
             }
             Layout::Dense => dense::propose(&view, &mut term.plan.members, &mut next_deadline),
@@ -497,14 +505,16 @@ impl Planner {
             term.plan.replan_at = next_deadline.0;
             return Ok(());
         };
-        if proposal.awaits_more_acks
-            && now < *term.plan.batch_until.get_or_insert(now + ACK_BATCH_DELAY)
-        {
-            next_deadline.at_any(term.plan.batch_until);
-            term.plan.completed_at = now;
-            term.plan.replan_at = next_deadline.0;
-            return Ok(());
+        if proposal.awaits_more_acks {
+            let batch_until = *term.plan.batch_until.get_or_insert(now + ACK_BATCH_DELAY);
+            if now < batch_until {
+                next_deadline.at(batch_until);
+                term.plan.completed_at = now;
+                term.plan.replan_at = next_deadline.0;
+                return Ok(());
+            }
         }
+
         term.plan.replan_at = None;
         let format = view.format;
         let swap = self.swap(term, proposal, epoch, format)?;
@@ -524,15 +534,15 @@ impl Planner {
         let document = proposal.document.encode_in(format)?;
         // A member of a dense split may use its incarnation as its token, so the next epoch must
         // exceed every incarnation.
-        let former = self.last_document.iter().flat_map(|former| &former.members);
-        let highest = proposal
+        let former_members = self.last_document.iter().flat_map(|document| &document.members);
+        let highest_incarnation = proposal
             .document
             .members
             .iter()
-            .chain(former)
+            .chain(former_members)
             .map(|(_, incarnation)| Epoch::new(incarnation.get()))
             .max();
-        let floor = self.floor.max(highest);
+        let floor = self.floor.max(highest_incarnation);
 
         self.requests += 1;
         let request = self.requests;

@@ -118,7 +118,7 @@ impl<'a> PlanningView<'a> {
                 .ok()?;
             Some(records[index])
         };
-        let found: Vec<Option<&Member>> = input.members().iter().map(find).collect();
+        let listed_records: Vec<Option<&Member>> = input.members().iter().map(find).collect();
 
         let status = |record: Option<&Member>| {
             let has_rejoined = record.is_some_and(|record| {
@@ -138,14 +138,14 @@ impl<'a> PlanningView<'a> {
 
         let mut view = Self {
             input,
-            statuses: found.iter().copied().map(status).collect(),
-            reports: found.iter().copied().map(report).collect(),
+            statuses: listed_records.iter().copied().map(status).collect(),
+            reports: listed_records.iter().copied().map(report).collect(),
             participants: Vec::new(),
             format: readers.fold(DOCUMENT_FORMAT, |format, reader| format.min(reader.format)),
             refresh_at: input.reply.received_at + input.config.ttl.min(MAX_TTL),
         };
-        view.add_participants(&records, &found, next_deadline);
-        view.set_refresh_at(&records, &found);
+        view.add_participants(&records, &listed_records, next_deadline);
+        view.set_refresh_at(&records, &listed_records);
         view
     }
 
@@ -220,21 +220,24 @@ impl<'a> PlanningView<'a> {
     /// Returns the shard owners that have `status`, in document order.
     pub(super) fn owners(&self, status: OwnerStatus) -> Vec<&'a MemberLife> {
         let members = self.input.members();
-        self.named_by(Slot::owner)
+        self.referenced_members(Slot::owner)
             .filter(|index| self.statuses[*index] == status)
             .map(|index| &members[index])
             .collect()
     }
 
-    /// Returns the distinct member indexes that `name` extracts from the slots, in ascending order.
-    fn named_by(&self, name: impl Fn(&Slot) -> Option<MemberIndex>) -> impl Iterator<Item = usize> {
-        let mut named = vec![false; self.statuses.len()];
-        for member in self.numbered().filter_map(|(_, slot)| name(slot)) {
-            if let Some(named) = named.get_mut(usize::from(member)) {
-                *named = true;
+    /// Returns the distinct member indexes that `member_of` finds in the slots, in ascending order.
+    fn referenced_members(
+        &self,
+        member_of: impl Fn(&Slot) -> Option<MemberIndex>,
+    ) -> impl Iterator<Item = usize> {
+        let mut is_referenced = vec![false; self.statuses.len()];
+        for member in self.numbered().filter_map(|(_, slot)| member_of(slot)) {
+            if let Some(is_referenced) = is_referenced.get_mut(usize::from(member)) {
+                *is_referenced = true;
             }
         }
-        (0..named.len()).filter(move |index| named[*index])
+        (0..is_referenced.len()).filter(move |index| is_referenced[*index])
     }
 
     fn numbered(&self) -> impl Iterator<Item = (ShardId, &Slot)> {
@@ -245,28 +248,28 @@ impl<'a> PlanningView<'a> {
     fn add_participants(
         &mut self,
         records: &[&'a Member],
-        found: &[Option<&'a Member>],
+        listed_records: &[Option<&'a Member>],
         next_deadline: &mut NextDeadline,
     ) {
-        let holders = self.holders(found);
+        let holders = self.holders(listed_records);
         for incarnations in records.chunk_by(|one, other| one.id == other.id) {
             // Only the latest incarnation of a member can be live or due.
-            let Some(last) = incarnations.last() else {
+            let Some(latest) = incarnations.last() else {
                 continue;
             };
-            let serves = last.profile.keyspaces.contains(&self.input.config.keyspace);
-            let participant = match last.state {
+            let serves = latest.profile.keyspaces.contains(&self.input.config.keyspace);
+            let participant = match latest.state {
                 MemberState::Live { evicted: true, .. } => None,
                 MemberState::Live { evicted: false, .. } if serves => {
-                    Some((*last, Availability::Live))
+                    Some((*latest, Availability::Live))
                 }
                 MemberState::Due if self.input.recovery_until.is_some() => {
-                    serves.then_some((*last, Availability::Recovering))
+                    serves.then_some((*latest, Availability::Recovering))
                 }
                 // A member that has rejoined but isn't serving the keyspace yet still counts as
                 // away.
                 MemberState::Live { .. } | MemberState::Due | MemberState::Ended { .. } => holders
-                    .get(&last.id)
+                    .get(&latest.id)
                     .filter(|member| self.input.is_in_grace_period(member, next_deadline))
                     .map(|member| (*member, Availability::Away)),
             };
@@ -331,18 +334,18 @@ impl<'a> PlanningView<'a> {
     }
 
     /// Returns, for each name, the latest incarnation that owns or has reserved a shard.
-    fn holders(&self, found: &[Option<&'a Member>]) -> BTreeMap<&'a MemberId, &'a Member> {
-        let holding = self.named_by(|slot| match *slot {
+    fn holders(&self, listed_records: &[Option<&'a Member>]) -> BTreeMap<&'a MemberId, &'a Member> {
+        let holding = self.referenced_members(|slot| match *slot {
             Slot::Free { reserved } => reserved,
             Slot::Owned { member, .. } => Some(member),
             // The member would have lost this shard anyway.
             Slot::Revoking { .. } => None,
         });
         let mut holders: BTreeMap<&MemberId, &Member> = BTreeMap::new();
-        for member in holding.filter_map(|index| found[index]) {
-            let last = holders.entry(&member.id).or_insert(member);
-            if last.incarnation < member.incarnation {
-                *last = member;
+        for member in holding.filter_map(|index| listed_records[index]) {
+            let latest = holders.entry(&member.id).or_insert(member);
+            if latest.incarnation < member.incarnation {
+                *latest = member;
             }
         }
         holders
@@ -351,12 +354,11 @@ impl<'a> PlanningView<'a> {
     /// Schedules the next snapshot for the earliest time a member could expire, because the store
     /// doesn't send expiry notifications (G3). Polls sooner while acks are outstanding or members
     /// are returning from an outage, in case a hint is lost.
-    fn set_refresh_at(&mut self, records: &[&Member], found: &[Option<&Member>]) {
+    fn set_refresh_at(&mut self, records: &[&Member], listed_records: &[Option<&Member>]) {
         let received_at = self.input.reply.received_at;
         let keyspace = &self.input.config.keyspace;
         let serving = records.iter().filter(|member| member.profile.keyspaces.contains(keyspace));
-        let named = found.iter().flatten();
-        for member in serving.chain(named) {
+        for member in serving.chain(listed_records.iter().flatten()) {
             if let MemberState::Live { expires_in, .. } = member.state {
                 let expiry = received_at + LeaseTiming::with_drift(expires_in);
                 self.refresh_at = self.refresh_at.min(expiry);
@@ -396,7 +398,7 @@ impl<'a> PlanningInput<'a> {
     /// member has been absent, so the grace period doesn't restart when a new planner takes over
     /// (S5).
     fn is_in_grace_period(&self, member: &Member, next_deadline: &mut NextDeadline) -> bool {
-        let gone = match member.state {
+        let absent_for = match member.state {
             MemberState::Due => Duration::ZERO,
             MemberState::Ended {
                 ago,
@@ -409,12 +411,13 @@ impl<'a> PlanningInput<'a> {
             }
         };
         let until = self.reply.received_at
-            + LeaseTiming::with_drift(self.config.grace_period.saturating_sub(gone));
-        let awaited = member.fixed && gone < self.config.grace_period && self.now < until;
-        if awaited {
+            + LeaseTiming::with_drift(self.config.grace_period.saturating_sub(absent_for));
+        let in_grace_period =
+            member.fixed && absent_for < self.config.grace_period && self.now < until;
+        if in_grace_period {
             next_deadline.at(until);
         }
-        awaited
+        in_grace_period
     }
 
     /// Returns when a flapping member becomes eligible for new shards again (S7).

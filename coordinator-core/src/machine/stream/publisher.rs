@@ -22,7 +22,7 @@ const SECOND_BEACON: Duration = Duration::from_secs(5);
 /// How long a stream can be idle before it is closed with a final beacon. Receivers eventually
 /// evict idle streams (U3), so if the stream resumed later, they would wrongly report its earlier
 /// messages as missing.
-const RETIRE: Duration = Duration::from_mins(5);
+const RETIRE_AFTER: Duration = Duration::from_mins(5);
 
 /// Assigns per-topic sequence numbers to an instance's messages (U1, U3).
 #[derive(Debug, Clone)]
@@ -31,7 +31,7 @@ pub struct Publisher {
     instance: Instance,
     streams: BTreeMap<Topic, Stream>,
     /// The pending timers. Each stream has exactly one.
-    wakes: BTreeSet<(Moment, Topic)>,
+    timers: BTreeSet<(Moment, Topic)>,
     /// Final beacons for closed streams, with their due times.
     final_beacons: VecDeque<(Moment, Frame)>,
     /// The next stream number, which is higher than that of any closed stream.
@@ -42,10 +42,11 @@ pub struct Publisher {
 #[derive(Debug, Clone, Copy)]
 struct Stream {
     number: u64,
+    /// The sequence number of the latest message.
     last: u64,
-    began: Moment,
-    published: Moment,
-    wake: Moment,
+    began_at: Moment,
+    published_at: Moment,
+    wake_at: Moment,
     stage: Stage,
 }
 
@@ -65,7 +66,7 @@ impl Stage {
             Self::Reminder => Duration::ZERO,
             Self::FirstBeacon => FIRST_BEACON,
             Self::SecondBeacon => SECOND_BEACON,
-            Self::Retire => RETIRE,
+            Self::Retire => RETIRE_AFTER,
         }
     }
 }
@@ -77,7 +78,7 @@ impl Publisher {
             origin,
             instance,
             streams: BTreeMap::new(),
-            wakes: BTreeSet::new(),
+            timers: BTreeSet::new(),
             final_beacons: VecDeque::new(),
             next_number: 1,
             max_streams: MAX_PUBLISHED_STREAMS,
@@ -95,15 +96,15 @@ impl Publisher {
         let stream = self.streams.entry(topic.clone()).or_insert(Stream {
             number,
             last: 0,
-            began: now,
-            published: now,
-            wake: now + FIRST_BEACON,
+            began_at: now,
+            published_at: now,
+            wake_at: now + FIRST_BEACON,
             stage: Stage::FirstBeacon,
         });
         stream.last += 1;
-        stream.published = now;
+        stream.published_at = now;
         if stream.stage != Stage::FirstBeacon {
-            Self::reschedule(&mut self.wakes, topic, stream, now + FIRST_BEACON);
+            Self::reschedule(&mut self.timers, topic, stream, now + FIRST_BEACON);
             stream.stage = Stage::FirstBeacon;
         }
         let stream = *stream;
@@ -117,23 +118,23 @@ impl Publisher {
         let Some(stream) = self.streams.get_mut(&frame.topic) else {
             return;
         };
-        let is_last = (stream.number, stream.last) == (frame.stream, frame.sequence);
+        let is_last = stream.number == frame.stream && stream.last == frame.sequence;
         if frame.kind != FrameKind::Message || !is_last {
             return;
         }
         stream.last -= 1;
         // An empty stream has no sequence number for a beacon to repeat.
         if stream.last == 0 {
-            self.wakes.remove(&(stream.wake, frame.topic.clone()));
+            self.timers.remove(&(stream.wake_at, frame.topic.clone()));
             self.streams.remove(&frame.topic);
         }
     }
 
     /// Returns when [`Self::beacons`] must next be called.
     pub fn deadline(&self) -> Option<Moment> {
-        let wake = self.wakes.first().map(|(wake, _)| *wake);
+        let wake_at = self.timers.first().map(|(wake_at, _)| *wake_at);
         let final_beacon = self.final_beacons.front().map(|(due, _)| *due);
-        wake.into_iter().chain(final_beacon).min()
+        wake_at.into_iter().chain(final_beacon).min()
     }
 
     /// Returns the beacons that are due. If sending them fails, pass them to [`Self::remind`].
@@ -143,10 +144,10 @@ impl Publisher {
         while let Some((_, frame)) = self.final_beacons.pop_front_if(|(at, _)| *at <= now) {
             due.push(frame);
         }
-        while let Some((wake, topic)) = self.wakes.first().cloned()
-            && wake <= now
+        while let Some((wake_at, topic)) = self.timers.first().cloned()
+            && wake_at <= now
         {
-            due.extend(self.wake(now, &topic));
+            due.extend(self.fire_timer(now, &topic));
         }
         due
     }
@@ -157,7 +158,7 @@ impl Publisher {
         for frame in frames {
             match self.streams.get_mut(&frame.topic) {
                 Some(stream) if stream.number == frame.stream => {
-                    Self::reschedule(&mut self.wakes, &frame.topic, stream, at);
+                    Self::reschedule(&mut self.timers, &frame.topic, stream, at);
                     stream.stage = Stage::Reminder;
                 }
                 // The stream has since been closed, and its final beacon covers this message.
@@ -171,15 +172,15 @@ impl Publisher {
     #[must_use]
     pub fn retire(&mut self, now: Moment) -> Vec<Frame> {
         let streams = std::mem::take(&mut self.streams);
-        self.wakes.clear();
-        let mut last: Vec<_> = self.final_beacons.drain(..).map(|(_, frame)| frame).collect();
+        self.timers.clear();
+        let mut beacons: Vec<_> = self.final_beacons.drain(..).map(|(_, frame)| frame).collect();
         for (topic, stream) in streams {
             self.next_number = self.next_number.max(stream.number + 1);
             if stream.stage != Stage::Retire {
-                last.push(self.beacon(now, topic, stream));
+                beacons.push(self.beacon(now, topic, stream));
             }
         }
-        last
+        beacons
     }
 
     /// Returns the number of open streams.
@@ -191,16 +192,16 @@ impl Publisher {
         if self.streams.len() >= self.max_streams {
             self.evict(now);
         }
-        self.wakes.insert((now + FIRST_BEACON, topic.clone()));
+        self.timers.insert((now + FIRST_BEACON, topic.clone()));
     }
 
     /// Evicts the least recently used 1/8 of the streams. Batching amortizes the scan, even if
     /// every message has a new topic.
     fn evict(&mut self, now: Moment) {
-        let mut unused: Vec<_> = self.streams.iter().collect();
-        unused.sort_by_key(|(_, stream)| stream.published);
-        unused.truncate((self.max_streams / 8).max(1));
-        let topics: Vec<_> = unused.into_iter().map(|(topic, _)| topic.clone()).collect();
+        let mut oldest: Vec<_> = self.streams.iter().collect();
+        oldest.sort_by_key(|(_, stream)| stream.published_at);
+        oldest.truncate((self.max_streams / 8).max(1));
+        let topics: Vec<_> = oldest.into_iter().map(|(topic, _)| topic.clone()).collect();
         for topic in topics {
             if let Some(final_beacon) = self.end(now, &topic) {
                 self.queue_final_beacon(now, final_beacon);
@@ -212,7 +213,7 @@ impl Publisher {
     /// stream's last messages were lost.
     fn end(&mut self, now: Moment, topic: &Topic) -> Option<Frame> {
         let stream = self.streams.remove(topic)?;
-        self.wakes.remove(&(stream.wake, topic.clone()));
+        self.timers.remove(&(stream.wake_at, topic.clone()));
         self.next_number = self.next_number.max(stream.number + 1);
         Some(self.beacon(now, topic.clone(), stream))
     }
@@ -225,36 +226,36 @@ impl Publisher {
     }
 
     /// Handles a stream's timer and returns a beacon if one is due.
-    fn wake(&mut self, now: Moment, topic: &Topic) -> Option<Frame> {
+    fn fire_timer(&mut self, now: Moment, topic: &Topic) -> Option<Frame> {
         let stream = self.streams.get_mut(topic)?;
         // Publishing doesn't reschedule the timer, so it may have fired early.
-        let due = (stream.published + stream.stage.after_publish()).max(stream.wake);
+        let due = (stream.published_at + stream.stage.after_publish()).max(stream.wake_at);
         if due > now {
-            Self::reschedule(&mut self.wakes, topic, stream, due);
+            Self::reschedule(&mut self.timers, topic, stream, due);
             return None;
         }
         stream.stage = match stream.stage {
-            Stage::Reminder if now < stream.published + FIRST_BEACON => Stage::FirstBeacon,
+            Stage::Reminder if now < stream.published_at + FIRST_BEACON => Stage::FirstBeacon,
             Stage::Reminder | Stage::FirstBeacon => Stage::SecondBeacon,
             Stage::SecondBeacon => Stage::Retire,
             Stage::Retire => return self.end(now, topic),
         };
-        let next = stream.published + stream.stage.after_publish();
+        let next = stream.published_at + stream.stage.after_publish();
         // Space out the two beacons so that a single fault doesn't drop both.
-        Self::reschedule(&mut self.wakes, topic, stream, next.max(now + FIRST_BEACON));
+        Self::reschedule(&mut self.timers, topic, stream, next.max(now + FIRST_BEACON));
         let stream = *stream;
         Some(self.beacon(now, topic.clone(), stream))
     }
 
     fn reschedule(
-        wakes: &mut BTreeSet<(Moment, Topic)>,
+        timers: &mut BTreeSet<(Moment, Topic)>,
         topic: &Topic,
         stream: &mut Stream,
-        wake: Moment,
+        wake_at: Moment,
     ) {
-        wakes.remove(&(stream.wake, topic.clone()));
-        stream.wake = wake;
-        wakes.insert((wake, topic.clone()));
+        timers.remove(&(stream.wake_at, topic.clone()));
+        stream.wake_at = wake_at;
+        timers.insert((wake_at, topic.clone()));
     }
 
     fn beacon(&self, now: Moment, topic: Topic, stream: Stream) -> Frame {
@@ -264,7 +265,7 @@ impl Publisher {
             instance: self.instance,
             stream: stream.number,
             sequence: stream.last,
-            age: now.since(stream.began),
+            age: now.since(stream.began_at),
             kind: FrameKind::Beacon,
             payload: Bytes::new(),
         }
@@ -273,9 +274,9 @@ impl Publisher {
     /// Asserts the invariants.
     #[cfg(test)]
     pub(super) fn check(&self) {
-        let wakes: BTreeSet<_> =
-            self.streams.iter().map(|(topic, stream)| (stream.wake, topic.clone())).collect();
-        assert_eq!(self.wakes, wakes, "each stream should have one timer");
+        let timers: BTreeSet<_> =
+            self.streams.iter().map(|(topic, stream)| (stream.wake_at, topic.clone())).collect();
+        assert_eq!(self.timers, timers, "each stream should have one timer");
         assert!(self.streams.len() <= self.max_streams);
         assert!(self.final_beacons.len() <= self.max_streams);
     }

@@ -13,7 +13,7 @@ use crate::trust::RATE;
 pub const MAX_RECEIVED_STREAMS: usize = 10_000;
 
 /// How long a stream can be idle before it is evicted (U3).
-const IDLE: Duration = Duration::from_mins(10);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The assumed maximum delivery delay. Used only to decide whether a stream may have been evicted.
 const MAX_DELAY: Duration = Duration::from_mins(1);
@@ -40,19 +40,31 @@ pub enum Receipt {
 pub struct Receiver {
     /// When the feed became live. We expect to receive every frame sent after this time.
     live_since: Moment,
-    streams: BTreeMap<(Instance, u64), KnownStream>,
+    streams: BTreeMap<StreamId, KnownStream>,
     /// The time of the most recent activity on any evicted stream.
-    forgotten: Option<Moment>,
+    last_evicted_activity: Option<Moment>,
     sweep_at: Moment,
     max_streams: usize,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct StreamId {
+    instance: Instance,
+    number: u64,
+}
+
+impl StreamId {
+    fn of(frame: &Frame) -> Self {
+        Self { instance: frame.instance, number: frame.stream }
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 struct KnownStream {
-    last: u64,
+    last_sequence: u64,
     received_at: Moment,
     /// The cause to report for the next gap, based on the feed's latest interruption.
-    since: GapCause,
+    gap_cause: GapCause,
 }
 
 impl Receiver {
@@ -61,7 +73,7 @@ impl Receiver {
         Self {
             live_since: now,
             streams: BTreeMap::new(),
-            forgotten: None,
+            last_evicted_activity: None,
             sweep_at: now + SWEEP_EVERY,
             max_streams: MAX_RECEIVED_STREAMS,
         }
@@ -74,9 +86,9 @@ impl Receiver {
         if frame.stream == 0 {
             return Receipt::Deliver;
         }
-        let stream = (frame.instance, frame.stream);
-        let (missing, cause) = match self.streams.get_mut(&stream) {
-            Some(known) => match Self::advance(known, now, frame) {
+        let id = StreamId::of(frame);
+        let (missing, cause) = match self.streams.get_mut(&id) {
+            Some(stream) => match Self::advance(stream, now, frame) {
                 Some(found) => found,
                 None => return Receipt::Nothing,
             },
@@ -108,8 +120,8 @@ impl Receiver {
     /// when its next frame arrives.
     #[must_use]
     pub fn dropped(&mut self, gap: Gap) -> Gap {
-        for known in self.streams.values_mut() {
-            known.since = gap.cause;
+        for stream in self.streams.values_mut() {
+            stream.gap_cause = gap.cause;
         }
         Gap { missing: None, ..gap }
     }
@@ -122,17 +134,17 @@ impl Receiver {
     /// Advances a known stream to `frame`. Returns how many frames are missing before it and why,
     /// or `None` if the frame isn't new.
     fn advance(
-        known: &mut KnownStream,
+        stream: &mut KnownStream,
         now: Moment,
         frame: &Frame,
     ) -> Option<(Option<u64>, GapCause)> {
-        known.received_at = now;
-        let unseen = frame.sequence.checked_sub(known.last).filter(|n| *n > 0);
+        stream.received_at = now;
+        let unseen = frame.sequence.checked_sub(stream.last_sequence).filter(|n| *n > 0);
         // Even a redundant beacon proves that no messages were lost during the interruption.
-        let cause = std::mem::replace(&mut known.since, GapCause::Lost);
+        let cause = std::mem::replace(&mut stream.gap_cause, GapCause::Lost);
         let unseen = unseen?;
-        known.last = frame.sequence;
-        Some((Some(unseen - own_number(frame)), cause))
+        stream.last_sequence = frame.sequence;
+        Some((Some(unseen - sequences_consumed(frame)), cause))
     }
 
     /// Starts tracking a stream and returns how many earlier frames are missing, if known.
@@ -140,14 +152,21 @@ impl Receiver {
         if self.streams.len() >= self.max_streams {
             self.evict_oldest();
         }
-        let known = KnownStream { last: frame.sequence, received_at: now, since: GapCause::Lost };
-        self.streams.insert((frame.instance, frame.stream), known);
-        let missing = frame.sequence.saturating_sub(own_number(frame));
-        // Allow for clock drift and delivery delay.
+        let stream = KnownStream {
+            last_sequence: frame.sequence,
+            received_at: now,
+            gap_cause: GapCause::Lost,
+        };
+        self.streams.insert(StreamId::of(frame), stream);
+        let missing = frame.sequence.saturating_sub(sequences_consumed(frame));
+
+        // Bound the stream's start time, allowing for clock drift and delivery delay.
         let drift = frame.age.saturating_mul(2) / RATE;
         let earliest = now - frame.age - drift - MAX_DELAY;
         let latest = now - frame.age.saturating_sub(drift);
-        if missing > 0 && self.forgotten.is_some_and(|received_at| earliest <= received_at) {
+        let may_have_been_evicted =
+            self.last_evicted_activity.is_some_and(|received_at| earliest <= received_at);
+        if missing > 0 && may_have_been_evicted {
             return None;
         }
         // When in doubt, assume that the stream started after we subscribed. Messages sent just
@@ -161,12 +180,12 @@ impl Receiver {
     /// Evicts the least recently active 1/8 of the streams. Batching amortizes the scan, even if
     /// every frame starts a new stream.
     fn evict_oldest(&mut self) {
-        let mut silent: Vec<_> =
-            self.streams.iter().map(|(id, known)| (known.received_at, *id)).collect();
-        silent.sort_unstable();
-        silent.truncate((self.max_streams / 8).max(1));
-        for (_, stream) in silent {
-            self.forget(stream);
+        let mut oldest: Vec<_> =
+            self.streams.iter().map(|(id, stream)| (stream.received_at, *id)).collect();
+        oldest.sort_unstable();
+        oldest.truncate((self.max_streams / 8).max(1));
+        for (_, id) in oldest {
+            self.forget(id);
         }
     }
 
@@ -175,17 +194,17 @@ impl Receiver {
         let idle: Vec<_> = self
             .streams
             .iter()
-            .filter(|(_, known)| now.since(known.received_at) >= IDLE)
+            .filter(|(_, stream)| now.since(stream.received_at) >= IDLE_TIMEOUT)
             .map(|(id, _)| *id)
             .collect();
-        for stream in idle {
-            self.forget(stream);
+        for id in idle {
+            self.forget(id);
         }
     }
 
-    fn forget(&mut self, stream: (Instance, u64)) {
-        let received_at = self.streams.remove(&stream).map(|known| known.received_at);
-        self.forgotten = self.forgotten.max(received_at);
+    fn forget(&mut self, id: StreamId) {
+        let received_at = self.streams.remove(&id).map(|stream| stream.received_at);
+        self.last_evicted_activity = self.last_evicted_activity.max(received_at);
     }
 
     #[cfg(test)]
@@ -196,7 +215,7 @@ impl Receiver {
 }
 
 /// Returns how many sequence numbers the frame consumes.
-fn own_number(frame: &Frame) -> u64 {
+fn sequences_consumed(frame: &Frame) -> u64 {
     match frame.kind {
         FrameKind::Message => 1,
         FrameKind::Beacon => 0,

@@ -57,8 +57,8 @@ impl Retry {
 
     /// Extends the deadline to allow for the batch's size.
     pub fn with_bytes(mut self, bytes: usize) -> Self {
-        let large = u64::try_from(bytes / BYTES_PER_SECOND).unwrap_or(u64::MAX);
-        self.deadline = self.deadline + Duration::from_secs(large);
+        let extra_seconds = u64::try_from(bytes / BYTES_PER_SECOND).unwrap_or(u64::MAX);
+        self.deadline = self.deadline + Duration::from_secs(extra_seconds);
         self
     }
 
@@ -90,9 +90,9 @@ impl Retry {
                 MaybeSent::Anything => After::Indeterminate,
             };
         }
-        let at = now + self.next_delay(random);
+        let retry_at = now + self.next_delay(random);
         match self.maybe_sent {
-            _ if at < self.deadline => After::Again(at),
+            _ if retry_at < self.deadline => After::Again(retry_at),
             MaybeSent::Nothing => After::Unavailable,
             MaybeSent::Prefix | MaybeSent::Anything => After::Indeterminate,
         }

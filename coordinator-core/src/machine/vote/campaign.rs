@@ -21,8 +21,7 @@ pub(super) struct Ballot {
 impl<R: Rng> Vote<R> {
     pub(super) fn campaign_if_due(&mut self, at: ClockReading) {
         let due = at.now >= self.campaign_at && self.is_free(at);
-        let may_campaign = self.wants_to_lead && self.is_voter() && !self.is_leading();
-        if !may_campaign || !due {
+        if !self.may_campaign() || !due {
             return;
         }
         // Any previous ballot has failed by now. Start a new one with a higher term than any we
@@ -38,10 +37,10 @@ impl<R: Rng> Vote<R> {
     }
 
     /// Campaigns immediately because the resigning leader named us as its successor (V7).
-    pub(super) fn campaign_as_successor(&mut self, at: ClockReading, ended: LeaderId) {
+    pub(super) fn campaign_as_successor(&mut self, at: ClockReading, predecessor: LeaderId) {
         if self.wants_to_lead && self.is_voter() && !self.abstains(at) {
             self.postpone_campaign(at.now);
-            self.ask_for_votes(at, Some(ended));
+            self.ask_for_votes(at, Some(predecessor));
         }
     }
 
@@ -73,7 +72,7 @@ impl<R: Rng> Vote<R> {
         let term = ballot.term;
         self.term = term;
         self.highest = self.highest.max(term);
-        self.voted = Some((self.config.me.clone(), self.own_id(term)));
+        self.voted_for = Some((self.config.me.clone(), self.own_id(term)));
         self.leader_of_term = None;
         self.role = Role::Campaigning(ballot);
         self.actions.push(Action::Broadcast(Body::VoteRequest { term, release }));

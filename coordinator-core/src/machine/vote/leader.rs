@@ -25,7 +25,7 @@ pub(super) struct LeaderState {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Round {
-    sent: Moment,
+    sent_at: Moment,
     acks: BTreeSet<MemberId>,
 }
 
@@ -48,11 +48,11 @@ impl LeaderState {
     }
 
     pub(super) fn check(&self, timing: &LeaseTiming) -> Result<(), String> {
-        let newest = self.rounds.values().next_back().map(|round| round.sent);
+        let newest = self.rounds.values().next_back().map(|round| round.sent_at);
         match (self.trusted_until, newest) {
-            (Some(until), Some(sent)) if until > timing.until(sent) => Err(format!(
+            (Some(until), Some(sent_at)) if until > timing.until(sent_at) => Err(format!(
                 "trusted until {until:?}, beyond the window of the last heartbeat sent at \
-                 {sent:?}"
+                 {sent_at:?}"
             )),
             _ => Ok(()),
         }
@@ -76,7 +76,7 @@ impl<R: Rng> Vote<R> {
                 self.depose(at.now, term);
             }
             Role::Leading(state) => {
-                state.rounds.retain(|_, round| at.now < timing.until(round.sent));
+                state.rounds.retain(|_, round| at.now < timing.until(round.sent_at));
                 self.repeat(at);
             }
         }
@@ -122,7 +122,7 @@ impl<R: Rng> Vote<R> {
         if self.confirming.is_empty() {
             return None;
         }
-        Some(newest.sent + self.repeat_interval())
+        Some(newest.sent_at + self.repeat_interval())
     }
 
     /// Returns the heartbeat retry interval, which bounds traffic (V10).
@@ -138,13 +138,13 @@ impl<R: Rng> Vote<R> {
         let term = state.term;
         let seq = state.seq;
         let leads = state.trusted_until.is_some();
-        state.rounds.insert(seq, Round { sent: at.now, acks: BTreeSet::new() });
+        state.rounds.insert(seq, Round { sent_at: at.now, acks: BTreeSet::new() });
         self.actions.push(Action::Broadcast(Body::Heartbeat { term, seq, leads }));
 
         // The leader's own ack is subject to the same rule as any other voter's (V1).
-        let own = self.own_id(term);
-        if self.may_follow(at, own) {
-            self.follow(at, own);
+        let own_id = self.own_id(term);
+        if self.may_follow(at, own_id) {
+            self.follow(at, own_id);
             self.acked(at, self.config.me.clone(), term, seq);
         }
     }
@@ -162,26 +162,26 @@ impl<R: Rng> Vote<R> {
             return; // The heartbeat is too old to extend the trust window.
         };
         round.acks.insert(from);
-        let sent = round.sent;
+        let sent_at = round.sent_at;
         let acks = round.acks.clone();
         if self.is_quorum(&acks) {
-            self.confirmed(at, term, seq, sent);
+            self.confirmed(at, term, seq, sent_at);
         }
     }
 
-    fn confirmed(&mut self, at: ClockReading, term: u64, seq: u64, sent: Moment) {
-        let until = self.config.trust.until(sent);
+    fn confirmed(&mut self, at: ClockReading, term: u64, seq: u64, sent_at: Moment) {
+        let until = self.config.trust.until(sent_at);
         let Role::Leading(state) = &mut self.role else {
             return;
         };
-        let first = state.trusted_until.is_none();
+        let is_first_confirmation = state.trusted_until.is_none();
         state.trusted_until = state.trusted_until.max(Some(until));
         for (request, _) in self.confirming.extract_if(.., |_, waiting| waiting.from_seq <= seq) {
             self.actions.push(Action::Confirmed { request, term });
         }
-        let own = self.own_id(term);
-        self.observe(at.now, self.config.me.clone(), own);
-        if first {
+        let own_id = self.own_id(term);
+        self.observe(at.now, self.config.me.clone(), own_id);
+        if is_first_confirmation {
             // Announce the confirmed leader now instead of waiting for the next renewal.
             self.beat(at);
         }
@@ -194,15 +194,15 @@ impl<R: Rng> Vote<R> {
             return;
         }
         self.won_term = None;
-        let own = self.own_id(term);
+        let own_id = self.own_id(term);
         if let Role::Leading(state) = &self.role
             && state.term == term
         {
             self.role = Role::Following;
             self.depose(at.now, term);
         }
-        self.void_promises_to(own);
-        self.forget_leader_if(|leader| leader.reign == own);
+        self.void_promises_to(own_id);
+        self.forget_leader_if(|leader| leader.reign == own_id);
         self.actions.push(Action::Broadcast(Body::Resigned { term, next }));
     }
 }

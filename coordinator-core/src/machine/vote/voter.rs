@@ -40,11 +40,11 @@ impl<R: Rng> Vote<R> {
             // The successor's request may arrive before its predecessor's resignation.
             self.void_promises_to(release);
         }
-        let again = matches!(self.voted, Some((_, voted)) if voted == candidate);
-        let granted = (again && self.is_free(at)) || self.would_vote(at, candidate);
-        if granted && !again {
+        let is_repeated = matches!(self.voted_for, Some((_, voted_for)) if voted_for == candidate);
+        let granted = (is_repeated && self.is_free(at)) || self.would_vote(at, candidate);
+        if granted && !is_repeated {
             self.enter_term(at.now, candidate.term);
-            self.voted = Some((from.clone(), candidate));
+            self.voted_for = Some((from.clone(), candidate));
             self.postpone_campaign(at.now);
         }
         let body =
@@ -57,7 +57,7 @@ impl<R: Rng> Vote<R> {
     /// Returns whether we may vote. We vote once per term, and never while bound by a promise (V1,
     /// V4, V6).
     fn would_vote(&self, at: ClockReading, candidate: LeaderId) -> bool {
-        let unvoted = self.voted.is_none() && self.leader_of_term.is_none();
+        let unvoted = self.voted_for.is_none() && self.leader_of_term.is_none();
         let fresh = candidate.term > self.term || (candidate.term == self.term && unvoted);
         fresh && self.is_free(at)
     }
@@ -73,7 +73,7 @@ impl<R: Rng> Vote<R> {
         seq: u64,
         leads: bool,
     ) {
-        if self.ended == Some(leader_id) {
+        if self.resigned_leader == Some(leader_id) {
             return; // The leader has resigned, and this heartbeat was delayed.
         }
         self.highest = self.highest.max(leader_id.term);
@@ -110,8 +110,8 @@ impl<R: Rng> Vote<R> {
     }
 
     pub(super) fn follow(&mut self, at: ClockReading, leader_id: LeaderId) {
-        let own = leader_id.instance == self.config.instance;
-        if !own {
+        let is_self = leader_id.instance == self.config.instance;
+        if !is_self {
             self.become_follower(at.now);
         }
         self.enter_term(at.now, leader_id.term);
@@ -128,7 +128,7 @@ impl<R: Rng> Vote<R> {
         }
         self.term = term;
         self.highest = self.highest.max(term);
-        self.voted = None;
+        self.voted_for = None;
         self.leader_of_term = None;
         self.become_follower(now);
     }
@@ -144,13 +144,13 @@ impl<R: Rng> Vote<R> {
 
     /// Records the current leader for observers, without promising to follow it.
     pub(super) fn observe(&mut self, now: Moment, member: MemberId, leader_id: LeaderId) {
-        let known = self.leader.as_ref().map(|leader| leader.reign);
-        if known.is_some_and(|known| known.term > leader_id.term) {
+        let previous_leader = self.leader.as_ref().map(|leader| leader.reign);
+        if previous_leader.is_some_and(|previous| previous.term > leader_id.term) {
             return;
         }
         let until = now + self.config.trust.ttl();
         self.leader = Some(Leader { member, reign: leader_id, until });
-        if known != Some(leader_id) {
+        if previous_leader != Some(leader_id) {
             self.actions.push(Action::Changed);
         }
     }
@@ -161,16 +161,16 @@ impl<R: Rng> Vote<R> {
         leader_id: LeaderId,
         next: Option<MemberId>,
     ) {
-        let followed = self.promise.is_some_and(|promise| promise.to == leader_id);
+        let was_following = self.promise.is_some_and(|promise| promise.to == leader_id);
         self.void_promises_to(leader_id);
         self.forget_leader_if(|leader| leader.reign == leader_id);
         self.highest = self.highest.max(leader_id.term);
         // The resignation doesn't affect us if we are leading, campaigning or following a different
         // leader.
-        if !followed || self.role != Role::Following || !self.is_free(at) {
+        if !was_following || self.role != Role::Following || !self.is_free(at) {
             return;
         }
-        let min = match next {
+        let min_delay = match next {
             Some(next) if next == self.config.me => {
                 return self.campaign_as_successor(at, leader_id);
             }
@@ -178,7 +178,7 @@ impl<R: Rng> Vote<R> {
             Some(_) => self.config.trust.ttl() / 2,
             None => std::time::Duration::ZERO,
         };
-        let wait = self.random_delay(min, self.handoff_spread());
+        let wait = self.random_delay(min_delay, self.handoff_spread());
         self.campaign_after(at.now, wait);
     }
 

@@ -18,6 +18,18 @@ pub const MESSAGE_VERSION: u8 = 1;
 /// The oldest version that can read our messages.
 const OLDEST_READER: u8 = 1;
 
+/// The recipient of a message to all members.
+const BROADCAST: Instance = Instance::from_bytes([0; 16]);
+
+// The message kinds.
+const PRE_VOTE: u8 = 1;
+const PRE_VOTE_REPLY: u8 = 2;
+const VOTE_REQUEST: u8 = 3;
+const VOTE_REPLY: u8 = 4;
+const HEARTBEAT: u8 = 5;
+const HEARTBEAT_REPLY: u8 = 6;
+const RESIGNED: u8 = 7;
+
 /// Why a message was rejected (V9).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -72,7 +84,7 @@ impl ElectionFingerprint {
         out.bytes(&self.digest.to_be_bytes());
         out.instance(message.instance);
         out.text(message.from.as_str());
-        out.instance(to.unwrap_or(Instance::from_bytes([0; 16])));
+        out.instance(to.unwrap_or(BROADCAST));
         out.byte(kind(&message.body));
         out.number(message.body.term());
         match &message.body {
@@ -122,8 +134,8 @@ impl ElectionFingerprint {
             return Err(BadMessage::OtherElection { from });
         }
         let to = reader.instance("addressee")?;
-        let to = if to.to_bytes() == [0; 16] { None } else { Some(to) };
-        let body = body(&mut reader)?;
+        let to = if to == BROADCAST { None } else { Some(to) };
+        let body = read_body(&mut reader)?;
         reader.close()?;
         Ok((Message { from, instance, body }, to))
     }
@@ -131,43 +143,47 @@ impl ElectionFingerprint {
 
 const fn kind(body: &Body) -> u8 {
     match body {
-        Body::PreVote { .. } => 1,
-        Body::PreVoteReply { .. } => 2,
-        Body::VoteRequest { .. } => 3,
-        Body::VoteReply { .. } => 4,
-        Body::Heartbeat { .. } => 5,
-        Body::HeartbeatReply { .. } => 6,
-        Body::Resigned { .. } => 7,
+        Body::PreVote { .. } => PRE_VOTE,
+        Body::PreVoteReply { .. } => PRE_VOTE_REPLY,
+        Body::VoteRequest { .. } => VOTE_REQUEST,
+        Body::VoteReply { .. } => VOTE_REPLY,
+        Body::Heartbeat { .. } => HEARTBEAT,
+        Body::HeartbeatReply { .. } => HEARTBEAT_REPLY,
+        Body::Resigned { .. } => RESIGNED,
     }
 }
 
-fn body(reader: &mut Reader<'_>) -> Result<Body, WireError> {
+fn read_body(reader: &mut Reader<'_>) -> Result<Body, WireError> {
     let kind = reader.byte("kind")?;
-    let term = number(reader, "term")?;
+    let term = read_number(reader, "term")?;
     Ok(match kind {
-        1 => Body::PreVote { term },
-        2 => Body::PreVoteReply {
+        PRE_VOTE => Body::PreVote { term },
+        PRE_VOTE_REPLY => Body::PreVoteReply {
             term,
             granted: reader.flag("grant")?,
-            highest: number(reader, "highest term")?,
+            highest: read_number(reader, "highest term")?,
         },
-        3 => Body::VoteRequest {
+        VOTE_REQUEST => Body::VoteRequest {
             term,
-            release: if reader.flag("release")? { Some(leader_id(reader)?) } else { None },
+            release: if reader.flag("release")? { Some(read_leader_id(reader)?) } else { None },
         },
-        4 => Body::VoteReply {
+        VOTE_REPLY => Body::VoteReply {
             term,
             granted: reader.flag("grant")?,
-            highest: number(reader, "highest term")?,
+            highest: read_number(reader, "highest term")?,
         },
-        5 => Body::Heartbeat { term, seq: number(reader, "number")?, leads: reader.flag("lead")? },
-        6 => Body::HeartbeatReply {
+        HEARTBEAT => Body::Heartbeat {
             term,
-            seq: number(reader, "number")?,
+            seq: read_number(reader, "number")?,
+            leads: reader.flag("lead")?,
+        },
+        HEARTBEAT_REPLY => Body::HeartbeatReply {
+            term,
+            seq: read_number(reader, "number")?,
             acked: reader.flag("ack")?,
-            highest: number(reader, "highest term")?,
+            highest: read_number(reader, "highest term")?,
         },
-        7 => Body::Resigned {
+        RESIGNED => Body::Resigned {
             term,
             next: if reader.flag("successor")? {
                 Some(MemberId::new(reader.text("successor", 1..=MAX_NAME_BYTES)?))
@@ -180,14 +196,14 @@ fn body(reader: &mut Reader<'_>) -> Result<Body, WireError> {
 }
 
 /// Reads a number, which must be below [`NUMBER_LIMIT`] because terms serve as fencing tokens (K2).
-fn number(reader: &mut Reader<'_>, field: &'static str) -> Result<u64, WireError> {
+fn read_number(reader: &mut Reader<'_>, field: &'static str) -> Result<u64, WireError> {
     reader.number(field, NUMBER_LIMIT - 1)
 }
 
-fn leader_id(reader: &mut Reader<'_>) -> Result<LeaderId, WireError> {
+fn read_leader_id(reader: &mut Reader<'_>) -> Result<LeaderId, WireError> {
     Ok(LeaderId {
         instance: reader.instance("released leader")?,
-        term: number(reader, "released term")?,
+        term: read_number(reader, "released term")?,
     })
 }
 
