@@ -301,10 +301,10 @@ impl Document {
             |(id, incarnation): &MemberLife| id.check().is_ok() && incarnation.get() < NUMBER_LIMIT;
         require(self.members.iter().all(is_valid), "invalid member name or incarnation")?;
 
-        let known = |index: MemberIndex| usize::from(index) < self.members.len();
+        let is_listed = |index: MemberIndex| usize::from(index) < self.members.len();
         for slot in &self.slots {
             require(
-                slot.referenced_members().into_iter().flatten().all(known),
+                slot.referenced_members().into_iter().flatten().all(is_listed),
                 "a slot refers to an unlisted member",
             )?;
             require(self.has_valid_epochs(slot), "a slot has an invalid epoch")?;
@@ -318,20 +318,21 @@ impl Document {
     /// neither may be newer than the document. If the document hasn't been stored yet, zero counts
     /// as the newest epoch.
     fn has_valid_epochs(&self, slot: &Slot) -> bool {
-        let date = |epoch: Epoch| match epoch.get() {
+        let rank = |epoch: Epoch| match epoch.get() {
             0 => u64::MAX,
-            date => date,
+            number => number,
         };
-        let stored = self.epoch.get() != 0;
-        let past = |epoch: Epoch| {
-            epoch.get() < NUMBER_LIMIT && !(stored && date(epoch) > self.epoch.get())
+        let is_stored = self.epoch.get() != 0;
+        let is_in_range = |epoch: Epoch| {
+            let is_ahead = is_stored && rank(epoch) > self.epoch.get();
+            epoch.get() < NUMBER_LIMIT && !is_ahead
         };
         match slot {
             Slot::Free { .. } => true,
-            Slot::Owned { token, .. } => past(*token),
+            Slot::Owned { token, .. } => is_in_range(*token),
             Slot::Revoking { token, since, .. } => {
-                let was_granted_first = token.get() != 0 && date(*token) < date(*since);
-                past(*token) && past(*since) && was_granted_first
+                let was_granted_first = token.get() != 0 && rank(*token) < rank(*since);
+                is_in_range(*token) && is_in_range(*since) && was_granted_first
             }
         }
     }

@@ -27,6 +27,7 @@ pub const FRAME_VERSION: u8 = 1;
 
 /// The maximum size of an encoded frame, excluding its payload. Subtract this from a broker's
 /// message size limit to get the payload limit.
+// Version and kind, instance, six varints of up to 10 bytes each, topic and origin.
 pub const MAX_FRAME_OVERHEAD: usize = 2 + 16 + 6 * 10 + MAX_SCOPED_BYTES + MAX_NAME_BYTES;
 
 const MESSAGE: u8 = 0;
@@ -202,7 +203,8 @@ impl FrameReader {
         for shift in (0..u64::BITS).step_by(7) {
             let byte = self.byte(field)?;
             let bits = u64::from(byte & 0x7F);
-            if bits << shift >> shift != bits {
+            let overflows = (bits << shift) >> shift != bits;
+            if overflows {
                 return Err(FrameError::TooLarge { field });
             }
             number |= bits << shift;

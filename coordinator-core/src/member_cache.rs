@@ -43,12 +43,12 @@ pub struct GroupNews {
 impl GroupNews {
     /// Returns the newest incarnation of `id` in this update.
     pub fn newest(&self, id: &MemberId) -> Option<Member> {
-        let (member, at) = self
+        let (member, ends_at) = self
             .lives
             .iter()
             .filter(|(member, _)| member.id == *id)
             .max_by_key(|(member, _)| member.incarnation)?;
-        Some(as_of_now(member, *at, self.now, self.first_expiry))
+        Some(as_of_now(member, *ends_at, self.now, self.first_expiry))
     }
 }
 
@@ -63,8 +63,8 @@ impl KnownMembers {
     /// Returns the baseline for the next incremental update, or `None` if a full update is needed.
     pub fn since(&self, group: &Group) -> Option<KnownSince> {
         let groups = self.groups();
-        let (_, known) = groups.iter().find(|(other, _)| other == group)?;
-        known.state.clone()
+        let (_, cached) = groups.iter().find(|(name, _)| name == group)?;
+        cached.baseline.clone()
     }
 
     /// Applies an update that was requested with baseline `since`, and returns the whole group.
@@ -78,13 +78,13 @@ impl KnownMembers {
         update: GroupNews,
     ) -> Option<Snapshot> {
         let mut groups = self.groups();
-        let mut known = groups
+        let mut cached = groups
             .iter()
-            .position(|(other, _)| other == group)
+            .position(|(name, _)| name == group)
             .and_then(|index| groups.remove(index))
-            .map_or_else(CachedGroup::default, |(_, known)| known);
-        let snapshot = known.merge(since, update);
-        groups.push_back((group.clone(), known));
+            .map_or_else(CachedGroup::default, |(_, cached)| cached);
+        let snapshot = cached.merge(since, update);
+        groups.push_back((group.clone(), cached));
         if groups.len() > MAX_GROUPS {
             groups.pop_front();
         }
@@ -93,7 +93,7 @@ impl KnownMembers {
 
     /// Removes a group from the cache, forcing a full update.
     pub fn forget(&self, group: &Group) {
-        self.groups().retain(|(other, _)| other != group);
+        self.groups().retain(|(name, _)| name != group);
     }
 
     fn groups(&self) -> MutexGuard<'_, VecDeque<(Group, CachedGroup)>> {
@@ -101,51 +101,64 @@ impl KnownMembers {
     }
 }
 
-/// A group's cached records, each with its expiry time or end time.
+/// A group's cached records.
 #[derive(Debug, Default)]
 struct CachedGroup {
-    state: Option<KnownSince>,
+    baseline: Option<KnownSince>,
     /// When the latest update and the latest full update were produced.
     updated_at: u64,
     full_update_at: u64,
-    records: BTreeMap<(MemberId, Incarnation), (Member, u64)>,
+    records: BTreeMap<(MemberId, Incarnation), CachedMember>,
+}
+
+#[derive(Debug)]
+struct CachedMember {
+    member: Member,
+    /// The expiry time, or the end time for a tombstone.
+    ends_at: u64,
 }
 
 impl CachedGroup {
     /// Applies an update unless it is outdated, and returns the whole group.
     fn merge(&mut self, since: Option<&KnownSince>, update: GroupNews) -> Option<Snapshot> {
-        let known = self
-            .state
+        let cached_versions = self
+            .baseline
             .as_ref()
             .filter(|(identity, _)| *identity == update.memory)
             .map(|(_, versions)| *versions);
-        let has = |versions| known.is_some_and(|known| covers(known, versions));
-        if !update.is_whole && !since.is_some_and(|(_, versions)| has(*versions)) {
+        let is_cached = |versions| cached_versions.is_some_and(|cached| covers(cached, versions));
+        if !update.is_whole && !since.is_some_and(|(_, versions)| is_cached(*versions)) {
             return None;
         }
 
         // Ignore out-of-order updates, with two exceptions. Zero versions mean that the store has
         // deleted the group, and versions below the request's baseline mean that it has lost data.
-        let is_later = known == Some(update.versions) && update.now >= self.updated_at;
-        let has_lost = |(identity, versions): &KnownSince| {
+        let is_later = cached_versions == Some(update.versions) && update.now >= self.updated_at;
+        let is_rolled_back = |(identity, versions): &KnownSince| {
             update.is_whole && *identity == update.memory && !covers(update.versions, *versions)
         };
-        let is_newest = !has(update.versions) || is_later;
-        if is_newest || update.versions == Versions::default() || since.is_some_and(has_lost) {
+        let is_newest = !is_cached(update.versions) || is_later;
+        let is_deleted = update.versions == Versions::default();
+        if is_newest || is_deleted || since.is_some_and(is_rolled_back) {
             if !self.apply(&update) {
                 *self = Self::default();
                 return None;
             }
-            self.state = Some((update.memory, update.versions));
+            self.baseline = Some((update.memory, update.versions));
             self.updated_at = update.now;
         }
 
         let snapshot = Snapshot {
-            versions: self.state.as_ref().map_or_else(Versions::default, |(_, versions)| *versions),
+            versions: self
+                .baseline
+                .as_ref()
+                .map_or_else(Versions::default, |(_, versions)| *versions),
             members: self
                 .records
                 .values()
-                .map(|(member, at)| as_of_now(member, *at, update.now, update.first_expiry))
+                .map(|record| {
+                    as_of_now(&record.member, record.ends_at, update.now, update.first_expiry)
+                })
                 .collect(),
         };
         if !update.is_whole && self.is_stale(update.now) {
@@ -164,21 +177,21 @@ impl CachedGroup {
         let reported: BTreeSet<_> = update.lives.iter().map(|(member, _)| key(member)).collect();
         // Every update lists all due members. If one is no longer listed, the store's clock stepped
         // back and the member is live again.
-        let is_back = self
-            .records
-            .iter()
-            .any(|(key, (member, _))| member.state == MemberState::Due && !reported.contains(key));
-        if is_back {
+        let has_revived_member = self.records.iter().any(|(key, record)| {
+            record.member.state == MemberState::Due && !reported.contains(key)
+        });
+        if has_revived_member {
             return false;
         }
 
-        for (member, at) in &update.lives {
-            self.records.insert(key(member), (member.clone(), *at));
+        for (member, ends_at) in &update.lives {
+            self.records
+                .insert(key(member), CachedMember { member: member.clone(), ends_at: *ends_at });
         }
         let unended = self
             .records
             .values()
-            .filter(|(member, _)| !matches!(member.state, MemberState::Ended { .. }))
+            .filter(|record| !matches!(record.member.state, MemberState::Ended { .. }))
             .count();
         update.is_whole || unended == update.unended
     }
@@ -187,17 +200,18 @@ impl CachedGroup {
     /// have deleted since the last full update.
     fn is_stale(&self, now: u64) -> bool {
         let retention = u64::try_from(TOMBSTONE_RETENTION.as_micros()).unwrap_or(u64::MAX);
-        let old = self
+        let old_tombstones = self
             .records
             .values()
-            .filter(|(member, at)| {
-                let is_over = |now: u64| now.saturating_sub(*at) > retention;
+            .filter(|CachedMember { member, ends_at }| {
+                let is_past_retention = |now: u64| now.saturating_sub(*ends_at) > retention;
                 matches!(member.state, MemberState::Ended { .. })
-                    && is_over(now)
-                    && !is_over(self.full_update_at)
+                    && is_past_retention(now)
+                    && !is_past_retention(self.full_update_at)
             })
             .count();
-        let is_mostly_old = self.records.len() > RELOAD_THRESHOLD && old > self.records.len() / 2;
+        let is_mostly_old =
+            self.records.len() > RELOAD_THRESHOLD && old_tombstones > self.records.len() / 2;
         is_mostly_old || self.records.len() > MAX_RECORDS
     }
 }
@@ -208,15 +222,15 @@ fn covers(known: Versions, versions: Versions) -> bool {
 
 /// Returns the record as of `now`. A live member may have sent heartbeats since its record was
 /// cached, so its expiry is never earlier than `first_expiry`.
-fn as_of_now(member: &Member, at: u64, now: u64, first_expiry: u64) -> Member {
+fn as_of_now(member: &Member, ends_at: u64, now: u64, first_expiry: u64) -> Member {
     let mut member = member.clone();
     match &mut member.state {
         MemberState::Live { expires_in, .. } => {
-            let left = Duration::from_micros(at.max(first_expiry).saturating_sub(now));
+            let left = Duration::from_micros(ends_at.max(first_expiry).saturating_sub(now));
             *expires_in = left.min(member.ttl);
         }
         MemberState::Due => {}
-        MemberState::Ended { ago, .. } => *ago = Duration::from_micros(now.saturating_sub(at)),
+        MemberState::Ended { ago, .. } => *ago = Duration::from_micros(now.saturating_sub(ends_at)),
     }
     member
 }
@@ -284,11 +298,11 @@ mod tests {
     #[test]
     fn incremental_updates_are_merged() {
         let mut known = CachedGroup::default();
-        assert_eq!(known.state.clone(), None);
+        assert_eq!(known.baseline.clone(), None);
         let all = vec![(member("a"), 19), (member("b"), 15)];
         let first = known.merge(None, update(versions(7, 3), true, 10, all, 2));
         assert_eq!(seen(first), of(&[("a", 9), ("b", 5)]));
-        let since = known.state.clone();
+        let since = known.baseline.clone();
         assert_eq!(since, Some(("m".into(), versions(7, 3))));
         // `a` is unchanged, so it can't expire before `first_expiry`.
         let changed = vec![(ended("b"), 18), (member("c"), 30)];
@@ -297,7 +311,7 @@ mod tests {
         // `c` has exceeded its TTL but has no tombstone yet.
         let mut due = member("c");
         due.state = MemberState::Due;
-        let since = known.state.clone();
+        let since = known.baseline.clone();
         let next =
             known.merge(since.as_ref(), update(versions(9, 3), false, 31, vec![(due, 30)], 2));
         assert_eq!(seen(next), of(&[("a", 4), ("b", -13), ("c", 0)]));
@@ -307,11 +321,11 @@ mod tests {
     fn an_out_of_order_update_is_ignored() {
         let mut known = CachedGroup::default();
         known.merge(None, update(versions(1, 1), true, 10, vec![(member("a"), 20)], 1));
-        let since = known.state.clone();
+        let since = known.baseline.clone();
         known.merge(since.as_ref(), update(versions(3, 1), false, 12, vec![(ended("a"), 12)], 0));
         let late = update(versions(2, 1), false, 11, vec![(member("a"), 21)], 1);
         assert_eq!(seen(known.merge(since.as_ref(), late)), of(&[("a", 0)]));
-        assert_eq!(known.state.clone(), Some(("m".into(), versions(3, 1))));
+        assert_eq!(known.baseline.clone(), Some(("m".into(), versions(3, 1))));
     }
 
     /// G8.
@@ -337,10 +351,10 @@ mod tests {
         let mut known = CachedGroup::default();
         let all = vec![(member("a"), 19), (member("b"), 15)];
         known.merge(None, update(versions(7, 3), true, 10, all, 2));
-        let since = known.state.clone();
+        let since = known.baseline.clone();
         let less = update(versions(8, 3), false, 11, Vec::new(), 1);
         assert_eq!(known.merge(since.as_ref(), less), None);
-        assert_eq!(known.state, None, "a full update should be required");
+        assert_eq!(known.baseline, None, "a full update should be required");
         // The same applies if the whole group was deleted.
         known.merge(None, update(versions(8, 3), true, 12, vec![(member("a"), 19)], 1));
         let empty = update(Versions::default(), true, 13, Vec::new(), 0);
@@ -354,9 +368,9 @@ mod tests {
         let left = (0..300).map(|number| (ended(&format!("m{number}")), 10));
         let many = known.merge(None, update(versions(1, 1), true, 11, left.collect(), 0));
         assert_eq!(seen(many).len(), 300);
-        let since = known.state.clone();
+        let since = known.baseline.clone();
         known.merge(since.as_ref(), update(versions(1, 1), false, 9_000, Vec::new(), 0));
-        assert_eq!(known.state.clone(), None, "a full update should be required");
+        assert_eq!(known.baseline.clone(), None, "a full update should be required");
     }
 
     /// Tombstones referenced by a document are retained longer, and appear in every full update.
@@ -366,10 +380,10 @@ mod tests {
         let kept = (0..300).map(|number| (ended(&format!("m{number}")), 10));
         let all = update(versions(1, 1), true, 9_000, kept.collect(), 0);
         assert_eq!(seen(known.merge(None, all)).len(), 300);
-        let since = known.state.clone();
+        let since = known.baseline.clone();
         let nothing = update(versions(1, 1), false, 9_001, Vec::new(), 0);
         known.merge(since.as_ref(), nothing);
-        assert_eq!(known.state, since);
+        assert_eq!(known.baseline, since);
     }
 
     /// A member can appear to be due if the store's clock briefly jumps ahead.
@@ -378,14 +392,14 @@ mod tests {
         let mut known = CachedGroup::default();
         let all = vec![(member("a"), 19)];
         known.merge(None, update(versions(1, 1), true, 10, all, 1));
-        let since = known.state.clone();
+        let since = known.baseline.clone();
         let mut due = member("a");
         due.state = MemberState::Due;
         let ahead = update(versions(1, 1), false, 50, vec![(due, 19)], 1);
         assert_eq!(seen(known.merge(since.as_ref(), ahead)), of(&[("a", 0)]));
         let mut back = update(versions(1, 1), false, 51, Vec::new(), 1);
         assert_eq!(known.merge(since.as_ref(), back.clone()), None);
-        assert_eq!(known.state, None);
+        assert_eq!(known.baseline, None);
         back.is_whole = true;
         back.lives = vec![(member("a"), 60 * SECOND)];
         assert_eq!(seen(known.merge(None, back)), of(&[("a", 9)]));
@@ -397,11 +411,11 @@ mod tests {
         let mut known = CachedGroup::default();
         let both = vec![(member("a"), 19), (member("b"), 19)];
         known.merge(None, update(versions(7, 3), true, 10, both, 2));
-        let since = known.state.clone();
+        let since = known.baseline.clone();
         let less = update(versions(5, 3), true, 11, vec![(member("a"), 19)], 1);
         let result = known.merge(since.as_ref(), less);
         assert_eq!(seen(result), of(&[("a", 8)]));
-        assert_eq!(known.state, Some(("m".into(), versions(5, 3))));
+        assert_eq!(known.baseline, Some(("m".into(), versions(5, 3))));
     }
 
     #[test]

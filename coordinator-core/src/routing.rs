@@ -34,9 +34,9 @@ impl Routing {
 
     /// Returns the shard for `key` in a keyspace with `shards` shards.
     pub fn shard_of(self, key: impl AsRef<[u8]>, shards: NonZeroU16) -> ShardId {
-        let rest = self.hash(key.as_ref()) % u64::from(shards.get());
+        let remainder = self.hash(key.as_ref()) % u64::from(shards.get());
         #[expect(clippy::cast_possible_truncation, reason = "the remainder fits in a u16")]
-        ShardId::new(rest as u16)
+        ShardId::new(remainder as u16)
     }
 }
 

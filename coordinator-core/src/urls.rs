@@ -54,19 +54,21 @@ fn cut_after(text: &str, position: Option<usize>) -> String {
 
 /// Redacts `rest`, the text after `://`.
 fn redact_location(scheme: &str, rest: &str) -> String {
-    let Some(first) = end_of_login(rest).or_else(|| end_of_ambiguous_login(rest)) else {
+    let Some(login_end) = end_of_login(rest).or_else(|| end_of_ambiguous_login(rest)) else {
         return redact_parameters(rest);
     };
     // A password can contain both `@` and `/`, so any later `@` could be the end of the credentials.
-    let last = rest.rfind('@').unwrap_or(first);
-    let query = rest.find('?').unwrap_or(first);
-    let is_in_value = first < query && query < last && rest[query..last].contains('=');
-    let may_be_parameter = is_in_value && rest[..last].contains(':');
-    if may_be_parameter || password_in(&rest[query.min(first)..last]).is_some() {
+    let last_at_sign = rest.rfind('@').unwrap_or(login_end);
+    let query_start = rest.find('?').unwrap_or(login_end);
+    let is_in_value = login_end < query_start
+        && query_start < last_at_sign
+        && rest[query_start..last_at_sign].contains('=');
+    let may_be_parameter = is_in_value && rest[..last_at_sign].contains(':');
+    if may_be_parameter || password_in(&rest[query_start.min(login_end)..last_at_sign]).is_some() {
         // The text on either side of that `@` could belong to a password, and may not be a host.
-        redact_parameters(&redact_login(scheme, &rest[..first])) + "@***"
+        redact_parameters(&redact_login(scheme, &rest[..login_end])) + "@***"
     } else {
-        redact_login(scheme, &rest[..last]) + &redact_parameters(&rest[last..])
+        redact_login(scheme, &rest[..last_at_sign]) + &redact_parameters(&rest[last_at_sign..])
     }
 }
 
@@ -80,8 +82,9 @@ pub fn split_scheme(url: &str) -> Option<(&str, &str)> {
 pub fn unquotable_query(url: &str) -> Option<&'static str> {
     let (_, rest) = split_scheme(url)?;
     let (location, query) = rest.split_once('?')?;
-    let end = location.rfind('@').or_else(|| end_of_login(rest));
-    let has_password = end.is_some_and(|end| rest[..end].contains(':')) || has_invalid_port(rest);
+    let login_end = location.rfind('@').or_else(|| end_of_login(rest));
+    let has_password = login_end.is_some_and(|login_end| rest[..login_end].contains(':'))
+        || has_invalid_port(rest);
     (has_password && query.contains('@')).then_some(
         "invalid parameter, which is not shown because it may be part of the password; encode `@` \
          as `%40` in passwords and parameters, and `?` as `%3F` in passwords",
@@ -142,11 +145,13 @@ fn end_of_ambiguous_login(rest: &str) -> Option<usize> {
 /// it would start the query string.
 pub fn has_stray_question_mark(url: &str) -> bool {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    let Some((login, rest)) = rest.split_once('?') else {
+    let Some((login, query)) = rest.split_once('?') else {
         return false;
     };
-    let first = rest.split('@').next().unwrap_or_default();
-    first.len() < rest.len() && !login.contains(['/', '@']) && !first.contains('=')
+    let Some((before_at_sign, _)) = query.split_once('@') else {
+        return false;
+    };
+    !login.contains(['/', '@']) && !before_at_sign.contains('=')
 }
 
 /// Percent-decodes `text`. Returns `None` if an escape is malformed or the result isn't valid

@@ -186,7 +186,8 @@ impl<'a> Reader<'a> {
         for shift in (0..u64::BITS).step_by(7) {
             let byte = self.byte(field)?;
             let bits = u64::from(byte & 0x7f);
-            if bits << shift >> shift != bits {
+            let overflows = (bits << shift) >> shift != bits;
+            if overflows {
                 break;
             }
             number |= bits << shift;

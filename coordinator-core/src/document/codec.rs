@@ -49,6 +49,11 @@ const ITEMS_FORMAT: u8 = 4;
 /// it.
 const NO_MEMBER: MemberIndex = MemberIndex::MAX;
 
+// The encoded slot states.
+const FREE: usize = 0;
+const OWNED: usize = 1;
+const REVOKING: usize = 2;
+
 /// An error encoding or decoding a document.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -180,12 +185,13 @@ impl Document {
     fn write_slots(&self, out: &mut Writer) {
         let epochs = self.epochs();
         out.count(epochs.len());
-        let mut last = 0;
+        let mut previous = 0;
         for epoch in &epochs {
-            out.number(epoch - last);
-            last = *epoch;
+            out.number(epoch - previous);
+            previous = *epoch;
         }
-        let position = |epoch: Epoch| epochs.partition_point(|known| *known < epoch.get()) as u64;
+
+        let position = |epoch: Epoch| epochs.partition_point(|listed| *listed < epoch.get());
         for slot in &self.slots {
             out.bytes(&slot.holder().unwrap_or(NO_MEMBER).to_le_bytes());
         }
@@ -226,11 +232,11 @@ impl Slot {
         }
     }
 
-    fn state(&self) -> u64 {
+    fn state(&self) -> usize {
         match self {
-            Self::Free { .. } => 0,
-            Self::Owned { .. } => 1,
-            Self::Revoking { .. } => 2,
+            Self::Free { .. } => FREE,
+            Self::Owned { .. } => OWNED,
+            Self::Revoking { .. } => REVOKING,
         }
     }
 
@@ -246,12 +252,12 @@ impl Slot {
 fn write_runs<T: PartialEq + Copy>(
     out: &mut Writer,
     values: impl Iterator<Item = T>,
-    code: impl Fn(T) -> u64,
+    code: impl Fn(T) -> usize,
 ) {
     let values: Vec<T> = values.collect();
     for run in values.chunk_by(T::eq) {
         out.count(run.len());
-        out.number(code(run[0]));
+        out.count(code(run[0]));
     }
 }
 
@@ -269,7 +275,7 @@ fn decode_error(error: &WireError) -> BadDocument {
 /// Reads the fields that follow the version byte.
 fn read_document(mut input: Reader<'_>, has_items: bool) -> Result<Document, WireError> {
     let planner = FencingToken::new(input.number("planner token", NUMBER_LIMIT - 1)?);
-    let layout = input.byte("layout")?;
+    let layout_tag = input.byte("layout")?;
     let routing = match input.byte("routing")? {
         0 => Routing::Fnv1a64,
         1 => Routing::Fnv1a32,
@@ -277,7 +283,7 @@ fn read_document(mut input: Reader<'_>, has_items: bool) -> Result<Document, Wir
         _ => return Err(WireError::Malformed { field: "routing" }),
     };
     let shards: u16 = input.narrow("number of shards")?;
-    let layout = match layout {
+    let layout = match layout_tag {
         0 => Layout::Fixed { shards },
         1 => Layout::Dense,
         _ => return Err(WireError::Malformed { field: "layout" }),
@@ -319,31 +325,33 @@ fn read_members(input: &mut Reader<'_>) -> Result<Vec<MemberLife>, WireError> {
 fn read_slots(input: &mut Reader<'_>, shards: usize) -> Result<Vec<Slot>, WireError> {
     let epochs = read_epochs(input, shards)?;
     let holders = read_indexes(input, shards, "holders")?;
-    let states = read_runs(input, shards, 2, "states")?;
-    let held = states.iter().filter(|state| **state != 0).count();
-    let revoked = states.iter().filter(|state| **state == 2).count();
-    let last = epochs.len().saturating_sub(1);
-    let mut tokens = read_runs(input, held, last, "tokens")?.into_iter();
-    let mut sinces = read_runs(input, revoked, last, "revocation epochs")?.into_iter();
-    let mut nexts = read_indexes(input, revoked, "next holders")?.into_iter();
+    let states = read_runs(input, shards, REVOKING, "states")?;
+    let held_count = states.iter().filter(|state| **state != FREE).count();
+    let revoked_count = states.iter().filter(|state| **state == REVOKING).count();
+    let max_position = epochs.len().saturating_sub(1);
+    let mut tokens = read_runs(input, held_count, max_position, "tokens")?.into_iter();
+    let mut sinces =
+        read_runs(input, revoked_count, max_position, "revocation epochs")?.into_iter();
+    let mut nexts = read_indexes(input, revoked_count, "next holders")?.into_iter();
 
-    let bad = WireError::Malformed { field: "slot" };
+    let malformed = WireError::Malformed { field: "slot" };
     let epoch =
         |position: Option<usize>| position.and_then(|position| epochs.get(position).copied());
     let mut slots = Vec::with_capacity(shards);
     for (holder, state) in holders.into_iter().zip(states) {
         slots.push(match (state, holder) {
-            (0, reserved) => Slot::Free { reserved },
-            (1, Some(member)) => {
-                Slot::Owned { member, token: epoch(tokens.next()).ok_or_else(|| bad.clone())? }
-            }
+            (FREE, reserved) => Slot::Free { reserved },
+            (OWNED, Some(member)) => Slot::Owned {
+                member,
+                token: epoch(tokens.next()).ok_or_else(|| malformed.clone())?,
+            },
             (_, Some(member)) => Slot::Revoking {
                 member,
-                token: epoch(tokens.next()).ok_or_else(|| bad.clone())?,
-                since: epoch(sinces.next()).ok_or_else(|| bad.clone())?,
-                next: nexts.next().ok_or_else(|| bad.clone())?,
+                token: epoch(tokens.next()).ok_or_else(|| malformed.clone())?,
+                since: epoch(sinces.next()).ok_or_else(|| malformed.clone())?,
+                next: nexts.next().ok_or_else(|| malformed.clone())?,
             },
-            (_, None) => return Err(bad),
+            (_, None) => return Err(malformed),
         });
     }
     Ok(slots)
@@ -353,15 +361,16 @@ fn read_epochs(input: &mut Reader<'_>, shards: usize) -> Result<Vec<Epoch>, Wire
     // Each slot has at most two epochs.
     let count = input.count("number of epochs", 2 * shards)?;
     let mut epochs = Vec::with_capacity(count);
-    let mut last = 0;
+    let mut epoch = 0;
     for position in 0..count {
-        let step = input.number("epoch", NUMBER_LIMIT - 1)?;
-        last += step;
+        let delta = input.number("epoch", NUMBER_LIMIT - 1)?;
+        epoch += delta;
         // Only the first epoch may be zero, the placeholder for the document's own epoch.
-        if (step == 0 && position > 0) || last >= NUMBER_LIMIT {
+        let is_repeated = delta == 0 && position > 0;
+        if is_repeated || epoch >= NUMBER_LIMIT {
             return Err(WireError::Malformed { field: "epoch" });
         }
-        epochs.push(Epoch::new(last));
+        epochs.push(Epoch::new(epoch));
     }
     Ok(epochs)
 }

@@ -71,9 +71,9 @@ impl Document {
 
     /// Returns whether this document grants a different split than `previous`.
     fn is_new_split(&self, previous: &Self) -> bool {
-        let tokens = |document: &Self| document.slots.iter().find_map(Slot::token);
-        self.slots.len() != previous.slots.len()
-            || (self.is_stable() && tokens(self) != tokens(previous))
+        let split_token = |document: &Self| document.slots.iter().find_map(Slot::token);
+        let is_resized = self.slots.len() != previous.slots.len();
+        is_resized || (self.is_stable() && split_token(self) != split_token(previous))
     }
 }
 
@@ -86,36 +86,36 @@ struct Transition<'a> {
 impl Transition<'_> {
     /// Returns whether a shard may transition from `from` to `to`.
     fn is_legal(&self, shard: ShardId, from: &Slot, to: &Slot) -> bool {
-        let before = from.owner().and_then(|index| self.previous.member(index));
-        let after = to.owner().and_then(|index| self.next.member(index));
-        let has_stopped = || self.owner_has_stopped(shard, from, before);
-        let can_change_owner = || has_stopped() && self.is_live(after);
+        let old_owner = from.owner().and_then(|index| self.previous.member(index));
+        let new_owner = to.owner().and_then(|index| self.next.member(index));
+        let has_stopped = || self.owner_has_stopped(shard, from, old_owner);
+        let can_change_owner = || has_stopped() && self.is_live(new_owner);
         let is_new_grant = |token: Epoch| self.is_fresh(token) && can_change_owner();
         match (from, to) {
             (Slot::Free { .. }, Slot::Free { .. }) => true,
             (Slot::Free { .. }, Slot::Owned { token, .. }) => {
-                self.is_fresh(*token) && self.is_live(after)
+                self.is_fresh(*token) && self.is_live(new_owner)
             }
             (Slot::Free { .. }, Slot::Revoking { .. }) => false,
             (Slot::Owned { token, .. }, Slot::Owned { token: next_token, .. }) => {
                 // In the dense layout, a member that rejoins may reclaim its shard.
                 let is_reclaimed = || {
-                    let same_name = before.map(MemberKey::id) == after.map(MemberKey::id);
+                    let same_name = old_owner.map(MemberKey::id) == new_owner.map(MemberKey::id);
                     self.next.layout == Layout::Dense && same_name && can_change_owner()
                 };
-                let keeps_grant = token == next_token && (before == after || is_reclaimed());
+                let keeps_grant = token == next_token && (old_owner == new_owner || is_reclaimed());
                 keeps_grant || is_new_grant(*next_token)
             }
             (Slot::Owned { token, .. }, Slot::Revoking { token: next_token, since, .. }) => {
-                let same_grant = before == after && token == next_token;
-                same_grant && self.is_fresh(*since) && self.is_live(before)
+                let same_grant = old_owner == new_owner && token == next_token;
+                same_grant && self.is_fresh(*since) && self.is_live(old_owner)
             }
             (Slot::Owned { .. } | Slot::Revoking { .. }, Slot::Free { .. }) => has_stopped(),
             (Slot::Revoking { .. }, Slot::Owned { token, .. }) => is_new_grant(*token),
             (
                 Slot::Revoking { token, since, .. },
                 Slot::Revoking { token: next_token, since: next_since, .. },
-            ) => before == after && token == next_token && since == next_since,
+            ) => old_owner == new_owner && token == next_token && since == next_since,
         }
     }
 
@@ -129,15 +129,15 @@ impl Transition<'_> {
     fn check_new_split(&self) -> Result<(), IllegalStep> {
         let illegal = |shard, from, to| Err(IllegalStep { shard, from, to });
         for (shard, from) in self.previous.numbered() {
-            let before = from.owner().and_then(|index| self.previous.member(index));
-            if before.is_some() && !self.owner_has_stopped(shard, from, before) {
+            let old_owner = from.owner().and_then(|index| self.previous.member(index));
+            if old_owner.is_some() && !self.owner_has_stopped(shard, from, old_owner) {
                 return illegal(shard, Some(*from), None);
             }
         }
         for (shard, to) in self.next.numbered() {
-            let after = to.owner().and_then(|index| self.next.member(index));
+            let new_owner = to.owner().and_then(|index| self.next.member(index));
             let granted = matches!(to, Slot::Owned { token, .. } if self.is_fresh(*token));
-            if !granted || !self.is_live(after) {
+            if !granted || !self.is_live(new_owner) {
                 return illegal(shard, None, Some(*to));
             }
         }

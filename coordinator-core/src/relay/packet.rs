@@ -42,7 +42,7 @@ pub struct Reference {
 pub struct Packer {
     out: Writer,
     /// The next message's implied stream and position, stored as an empty frame.
-    at: Option<Frame>,
+    position: Option<Frame>,
     frames: usize,
 }
 
@@ -90,27 +90,29 @@ impl Packer {
             self.out.byte(FRAME_VERSION);
         }
         self.frames += 1;
-        match self.at.as_mut().filter(|at| is_same_stream(at, frame)) {
-            Some(at) if at.sequence == frame.sequence && at.age == frame.age => {}
-            Some(at) => {
+        match self.position.as_mut().filter(|position| is_same_stream(position, frame)) {
+            Some(position) if position.sequence == frame.sequence && position.age == frame.age => {}
+            Some(position) => {
                 self.out.byte(SEEK);
                 self.out.number(frame.sequence);
                 // Rounding down is safe, as in `Frame::write_header` (U4).
                 self.out.duration(frame.age);
-                at.sequence = frame.sequence;
-                at.age = frame.age;
+                position.sequence = frame.sequence;
+                position.age = frame.age;
             }
             None => {
                 self.out.byte(STREAM);
                 frame.write_header(&mut self.out);
-                self.at.insert(frame.clone()).payload = Bytes::new();
+                let mut position = frame.clone();
+                position.payload = Bytes::new();
+                self.position = Some(position);
             }
         }
     }
 
     fn advance(&mut self) {
-        if let Some(at) = &mut self.at {
-            at.sequence = at.sequence.saturating_add(1);
+        if let Some(position) = &mut self.position {
+            position.sequence = position.sequence.saturating_add(1);
         }
     }
 }
@@ -136,13 +138,13 @@ pub enum Packed {
 pub struct Unpacker {
     reader: FrameReader,
     /// The next message's implied stream and position, stored as an empty frame.
-    at: Option<Frame>,
+    position: Option<Frame>,
 }
 
 impl Unpacker {
     /// Starts reading a packet. Payloads are not copied.
     pub fn new(packet: Bytes) -> Result<Self, FrameError> {
-        FrameReader::open(packet).map(|reader| Self { reader, at: None })
+        FrameReader::open(packet).map(|reader| Self { reader, position: None })
     }
 
     /// Returns the next frame, or `None` at the end. Stop reading after an error.
@@ -150,13 +152,14 @@ impl Unpacker {
         while !self.reader.rest.is_empty() {
             let item = self.reader.byte("item")?;
             match item {
-                STREAM => self.at = Some(self.reader.header(FrameKind::Message)?),
+                STREAM => self.position = Some(self.reader.header(FrameKind::Message)?),
                 SEEK => {
                     let sequence = self.reader.nonzero("sequence")?;
                     let age = Duration::from_micros(self.reader.number("age")?);
-                    let at = self.at.as_mut().ok_or(FrameError::UnknownKind { found: item })?;
-                    at.sequence = sequence;
-                    at.age = age;
+                    let position =
+                        self.position.as_mut().ok_or(FrameError::UnknownKind { found: item })?;
+                    position.sequence = sequence;
+                    position.age = age;
                 }
                 MESSAGE | BEACON => {
                     let payload = self.reader.blob("payload")?;
@@ -175,13 +178,13 @@ impl Unpacker {
     }
 
     fn frame(&mut self, item: u8, payload: Bytes) -> Result<Frame, FrameError> {
-        let at = self.at.as_mut().ok_or(FrameError::UnknownKind { found: item })?;
-        let mut frame = at.clone();
+        let position = self.position.as_mut().ok_or(FrameError::UnknownKind { found: item })?;
+        let mut frame = position.clone();
         frame.payload = payload;
         if item == BEACON {
             frame.kind = FrameKind::Beacon;
         } else {
-            at.sequence = at.sequence.saturating_add(1);
+            position.sequence = position.sequence.saturating_add(1);
         }
         Ok(frame)
     }

@@ -51,36 +51,36 @@ impl PendingStream {
     }
 
     fn add(&mut self, frame: Frame, pending_id: Option<PendingId>) -> bool {
-        let room = self.bytes < MAX_BYTES;
-        if room {
+        let has_room = self.bytes < MAX_BYTES;
+        if has_room {
             let queued = QueuedFrame { frame, pending_id };
             self.bytes += queued.cost();
             self.waiting.push_back(queued);
         }
-        room
+        has_room
     }
 
     /// Records the result of a fetch, where `None` means that it failed. Returns the frames that
     /// can now be delivered.
     pub fn settle(&mut self, pending_id: PendingId, payload: Option<Bytes>) -> Vec<Frame> {
         let fetched = self.waiting.iter_mut().find(|queued| queued.pending_id == Some(pending_id));
-        if let Some(waiting) = fetched {
-            self.bytes -= waiting.cost();
-            waiting.pending_id = None;
+        if let Some(queued) = fetched {
+            self.bytes -= queued.cost();
+            queued.pending_id = None;
             if let Some(payload) = payload {
-                waiting.frame.payload = payload;
+                queued.frame.payload = payload;
             } else {
-                become_beacon(&mut waiting.frame);
+                become_beacon(&mut queued.frame);
             }
-            self.bytes += waiting.cost();
+            self.bytes += queued.cost();
         }
 
-        let mut free = Vec::new();
+        let mut deliverable = Vec::new();
         while let Some(first) = self.waiting.pop_front_if(|first| first.pending_id.is_none()) {
             self.bytes -= first.cost();
-            free.push(first.frame);
+            deliverable.push(first.frame);
         }
-        free
+        deliverable
     }
 
     /// Returns whether the queue is empty.

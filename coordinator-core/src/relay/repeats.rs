@@ -7,15 +7,20 @@ use crate::numbers::Instance;
 use crate::topic::Topic;
 
 /// The number of streams tracked in each of the two generations.
-const STREAMS: usize = 4_096;
+const STREAMS_PER_GENERATION: usize = 4_096;
 
-type Stream = (Instance, u64, Topic);
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct StreamId {
+    instance: Instance,
+    number: u64,
+    topic: Topic,
+}
 
 /// Tracks each stream's latest sequence number.
 #[derive(Debug, Default)]
 pub struct Repeats {
-    young: BTreeMap<Stream, u64>,
-    old: BTreeMap<Stream, u64>,
+    young: BTreeMap<StreamId, u64>,
+    old: BTreeMap<StreamId, u64>,
 }
 
 impl Repeats {
@@ -24,12 +29,13 @@ impl Repeats {
         if frame.kind == FrameKind::Beacon {
             return true;
         }
-        let stream = (frame.instance, frame.stream, frame.topic.clone());
-        let known = self.young.get(&stream).or_else(|| self.old.get(&stream));
-        if known.is_some_and(|last| frame.sequence <= *last) {
+        let stream =
+            StreamId { instance: frame.instance, number: frame.stream, topic: frame.topic.clone() };
+        let last_sequence = self.young.get(&stream).or_else(|| self.old.get(&stream));
+        if last_sequence.is_some_and(|last| frame.sequence <= *last) {
             return false;
         }
-        if self.young.len() >= STREAMS {
+        if self.young.len() >= STREAMS_PER_GENERATION {
             self.old = std::mem::take(&mut self.young);
         }
         self.young.insert(stream, frame.sequence);
@@ -65,7 +71,7 @@ mod tests {
         for instance in 0..20_000 {
             repeats.is_new(&frame("a", instance, 1));
         }
-        assert!(repeats.young.len() + repeats.old.len() <= 2 * STREAMS);
+        assert!(repeats.young.len() + repeats.old.len() <= 2 * STREAMS_PER_GENERATION);
         assert!(!repeats.is_new(&frame("a", 19_999, 1)));
     }
 }

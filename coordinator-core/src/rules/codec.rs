@@ -143,8 +143,8 @@ const END_REASONS: [(EndReason, &str); 4] = [
 scalars! {
     u16, u32, u64: |number| (*number).into(), |value| serde_json::from_value(value).ok();
     bool:
-        |flag| flag.then_some(true).into(),
-        |value| value.as_bool().or(value.as_null().map(|()| false));
+        |flag| if *flag { Value::Bool(true) } else { Value::Null },
+        |value| if value.is_null() { Some(false) } else { value.as_bool() };
     // No store accepts a token this high, and callers add one to a checkpoint's fence.
     FencingToken:
         |token| token.get().into(), |value| u64::try_from(value.as_i64()?).ok().map(Self::new);

@@ -28,7 +28,10 @@ pub struct RequestContext {
 
 impl RequestContext {
     pub(super) fn check_quarantine(self) -> Result<(), Refusal> {
-        self.quarantine.map_or(Ok(()), |left| Err(Refusal::Quarantined(left)))
+        match self.quarantine {
+            Some(left) => Err(Refusal::Quarantined(left)),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn next_number<N: Into<u64>>(

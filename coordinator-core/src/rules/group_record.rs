@@ -88,6 +88,7 @@ impl GroupRecord {
         if !record.is_live(now) {
             return HeartbeatOutcome::Expired;
         }
+
         if beat.beat > record.beat {
             let changed = record.apply(beat, now);
             if changed.profile {
@@ -97,8 +98,10 @@ impl GroupRecord {
                 bump(&mut self.reports_version);
             }
         }
-        let is_stale = beat.known.members != self.members_version
-            || (beat.wants_reports && beat.known.reports != self.reports_version);
+
+        let needs_members = beat.known.members != self.members_version;
+        let needs_reports = beat.wants_reports && beat.known.reports != self.reports_version;
+        let is_stale = needs_members || needs_reports;
         HeartbeatOutcome::Alive {
             memory: identity.clone(),
             news: is_stale.then(|| self.snapshot(now)),
@@ -133,7 +136,8 @@ impl GroupRecord {
         if !record.is_live(now) {
             return Eviction::Ended;
         }
-        if !std::mem::replace(&mut record.evicted, true) {
+        if !record.evicted {
+            record.evicted = true;
             bump(&mut self.members_version);
         }
         Eviction::Marked
@@ -287,7 +291,11 @@ impl GroupRecord {
         if let Some(record) = self.members.get_mut(&(join.id.clone(), incarnation)) {
             record.extend(join.ttl, now);
             // A delayed duplicate join must not overwrite a profile set by a later heartbeat.
-            if record.beat == 0 && record.profile.set(&join.profile) {
+            if record.beat > 0 {
+                return;
+            }
+            let profile_changed = record.profile.set(&join.profile);
+            if profile_changed {
                 bump(&mut self.members_version);
             }
         }
@@ -347,7 +355,7 @@ impl GroupRecord {
             .filter_map(|(_, record)| record.tombstone.as_ref())
             .filter(|tombstone| is_flap(tombstone.reason) && window.contains(&tombstone.ended_at))
             .count();
-        let flaps = earlier_flaps + usize::from(is_flap(reason));
+        let flaps = if is_flap(reason) { earlier_flaps + 1 } else { earlier_flaps };
         if let Some(record) = self.members.get_mut(member_key) {
             record.tombstone = Some(Tombstone {
                 ended_at,

@@ -101,8 +101,8 @@ impl LeaseRecord {
         }
         // Holders may still be relying on leases that the store has lost (I2).
         context.check_quarantine()?;
-        let last = self.token.max(high_water);
-        let token = FencingToken::new(context.next_number(Some(last), claim.floor)?);
+        let last_token = self.token.max(high_water);
+        let token = FencingToken::new(context.next_number(Some(last_token), claim.floor)?);
         self.grant(claim, token, now);
         Ok(Acquisition::Granted(token))
     }
@@ -298,8 +298,8 @@ impl LeaseRecord {
         let limit = millis(now + MAX_TOKEN_LEAD).min(NUMBER_LIMIT - 1);
         // An inherited grant may appear expired only because its last renewals were lost with the
         // old server. Once the grant has been renewed on this server, its expiry is final (R2).
-        let is_same = self.inherited && self.is_granted_to(claim, token);
-        token.get() <= limit && (self.token < token || is_same)
+        let is_inherited_grant = self.inherited && self.is_granted_to(claim, token);
+        token.get() <= limit && (self.token < token || is_inherited_grant)
     }
 
     fn grant(&mut self, claim: &Claim, token: FencingToken, now: Moment) {
@@ -334,12 +334,13 @@ impl TimedRecord for LeaseRecord {
 
     fn clamp_to(&mut self, now: Moment, max_ttl: Duration) -> Duration {
         self.released_at = self.released_at.map(|at| at.min(now));
-        let lease = self
+        let lease_excess = self
             .grant
             .as_mut()
             .map(|grant| clamp(&mut grant.expires, now + grant.ttl.unwrap_or(max_ttl)));
-        let reservation = self.reserved.as_mut().map(|(_, until)| clamp(until, now + HAND_OVER));
-        lease.max(reservation).unwrap_or_default()
+        let reservation_excess =
+            self.reserved.as_mut().map(|(_, until)| clamp(until, now + HAND_OVER));
+        lease_excess.max(reservation_excess).unwrap_or_default()
     }
 }
 

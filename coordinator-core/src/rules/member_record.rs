@@ -110,8 +110,8 @@ impl MemberRecord {
         self.longer_ttl = None;
         let mut report = beat.report.clone();
         for (keyspace, reported) in &mut report {
-            if let Some(known) = self.report.get().get(keyspace) {
-                reported.seen = reported.seen.max(known.seen);
+            if let Some(stored) = self.report.get().get(keyspace) {
+                reported.seen = reported.seen.max(stored.seen);
             }
         }
         let profile_changed = beat.profile.as_ref().is_some_and(|new| self.profile.set(new));

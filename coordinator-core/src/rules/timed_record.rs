@@ -20,6 +20,7 @@ pub trait TimedRecord {
 }
 
 pub(super) fn rebase(time: &mut Moment, from: Moment, to: Moment) {
+    // `since` saturates, so only the term for the direction of the step is nonzero.
     *time = *time + to.since(from) - from.since(to);
 }
 

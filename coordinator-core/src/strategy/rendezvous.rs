@@ -26,7 +26,8 @@ impl Strategy for Rendezvous {
     fn target(&self, input: &PlacementInput<'_>) -> Vec<Option<MemberIndex>> {
         let seeds: Vec<u64> =
             input.candidates.iter().map(|candidate| xxh3_64(candidate.id.as_bytes())).collect();
-        let equal = input.candidates.windows(2).all(|two| two[0].weight == two[1].weight);
+        let has_equal_weights =
+            input.candidates.windows(2).all(|pair| pair[0].weight == pair[1].weight);
         let winner = |(shard, held): (u64, &Option<MemberIndex>)| {
             let holder = input.holder(*held);
             let mut best = None;
@@ -37,7 +38,11 @@ impl Strategy for Rendezvous {
                 }
                 let hash = mix(seeds[member] ^ mix(shard));
                 // With equal weights, compare the hashes directly and skip the logarithm.
-                let score = if equal { (hash, 0.0) } else { (0, weighted(hash, candidate.weight)) };
+                let score = if has_equal_weights {
+                    (hash, 0.0)
+                } else {
+                    (0, weighted_score(hash, candidate.weight))
+                };
                 // A tie goes to the earlier candidate, which has the lower id.
                 if best.is_none_or(|(highest, _)| score > highest) {
                     best = Some((score, member));
@@ -51,7 +56,7 @@ impl Strategy for Rendezvous {
 
 /// Computes the score `−w / ln u`, with `u` uniform in (0, 1). The chance of winning is
 /// proportional to `w`.
-fn weighted(hash: u64, weight: u32) -> f64 {
+fn weighted_score(hash: u64, weight: u32) -> f64 {
     /// 2^53, matching the precision of an `f64`.
     const STEPS: f64 = 9_007_199_254_740_992.0;
     #[expect(clippy::cast_precision_loss, reason = "53 bits fit in an f64")]
@@ -70,8 +75,8 @@ fn natural_log(number: f64) -> f64 {
     let ratio = (mantissa - 1.0) / (mantissa + 1.0);
     let square = ratio * ratio;
     let mut sum = 0.0;
-    for odd in (0..16).rev() {
-        sum = sum * square + 1.0 / f64::from(2 * odd + 1);
+    for term in (0..16).rev() {
+        sum = sum * square + 1.0 / f64::from(2 * term + 1);
     }
     2.0 * ratio * sum + exponent * std::f64::consts::LN_2
 }

@@ -40,14 +40,14 @@ impl Strategy for Sticky {
         if input.pinned.iter().any(Option::is_some) {
             return target_with_pins(input);
         }
-        let mut left = Self::quotas(input);
+        let mut quota_left = Self::quotas(input);
         // Each member keeps its lowest-numbered shards, up to its quota.
         let mut target: Vec<Option<MemberIndex>> = input
             .held
             .iter()
             .map(|held| {
                 let member = input.holder(*held)?;
-                left[member] = left[member].checked_sub(1)?;
+                quota_left[member] = quota_left[member].checked_sub(1)?;
                 index(member)
             })
             .collect();
@@ -55,14 +55,14 @@ impl Strategy for Sticky {
         // Distribute the remaining shards round-robin, so that adjacent shards go to different
         // members.
         let mut receivers: VecDeque<usize> =
-            (0..left.len()).filter(|member| left[*member] > 0).collect();
-        for open in target.iter_mut().filter(|owner| owner.is_none()) {
+            (0..quota_left.len()).filter(|member| quota_left[*member] > 0).collect();
+        for owner in target.iter_mut().filter(|owner| owner.is_none()) {
             let Some(member) = receivers.pop_front() else {
                 break;
             };
-            *open = index(member);
-            left[member] -= 1;
-            if left[member] > 0 {
+            *owner = index(member);
+            quota_left[member] -= 1;
+            if quota_left[member] > 0 {
                 receivers.push_back(member);
             }
         }
@@ -103,17 +103,24 @@ fn without_overloaded<'a>(input: &PlacementInput<'a>) -> Vec<Candidate<'a>> {
         if receivers.count() <= 1 {
             return candidates;
         }
-        let weights: u128 = candidates.iter().map(|candidate| u128::from(candidate.weight)).sum();
-        let overloaded = candidates
-            .iter()
-            .zip(&pins)
-            .position(|(candidate, pins)| pins * weights > shards * u128::from(candidate.weight));
+        let total_weight: u128 =
+            candidates.iter().map(|candidate| u128::from(candidate.weight)).sum();
+        let overloaded = candidates.iter().zip(&pins).position(|(candidate, pins)| {
+            pins * total_weight > shards * u128::from(candidate.weight)
+        });
         let Some(member) = overloaded else {
             return candidates;
         };
         shards -= std::mem::take(&mut pins[member]);
         candidates[member].weight = 0;
     }
+}
+
+/// A zone's shard count and tied members. Zones are compared in that order.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct ZoneLoad {
+    shards: usize,
+    tied: VecDeque<usize>,
 }
 
 /// Working state for computing quotas.
@@ -145,30 +152,30 @@ impl<'a> Quotas<'a> {
     /// holds.
     fn settle_keepers(&mut self, receivers: &[usize], keepers: &[usize]) -> usize {
         let mut shards = self.input.held.len() as u128;
-        let mut weights: u128 =
+        let mut total_weight: u128 =
             receivers.iter().chain(keepers).map(|member| self.weight(*member)).sum();
-        let mut open = keepers.to_vec();
+        let mut unsettled = keepers.to_vec();
         // A member at or below its share keeps all its shards. That increases the other members'
         // shares, so repeat until nothing changes.
         loop {
-            let before = open.len();
-            open.retain(|member| {
+            let before = unsettled.len();
+            unsettled.retain(|member| {
                 let weight = self.weight(*member);
                 let held = self.held[*member] as u128;
-                let keeps_all = held * weights <= shards * weight;
+                let keeps_all = held * total_weight <= shards * weight;
                 if keeps_all {
                     self.settled[*member] = self.held[*member];
                     shards -= held;
-                    weights -= weight;
+                    total_weight -= weight;
                 }
                 !keeps_all
             });
-            if open.len() == before {
+            if unsettled.len() == before {
                 break;
             }
         }
-        for member in open {
-            let share = (shards * self.weight(member)).div_ceil(weights);
+        for member in unsettled {
+            let share = (shards * self.weight(member)).div_ceil(total_weight);
             self.settled[member] = usize::try_from(share)
                 .map_or(self.held[member], |share| share.min(self.held[member]));
         }
@@ -176,63 +183,62 @@ impl<'a> Quotas<'a> {
     }
 
     /// Distributes `shards` using the largest remainder method.
-    fn share_out(&mut self, shards: usize, among: &[usize]) {
-        let total: u128 = among.iter().map(|member| self.weight(*member)).sum();
+    fn share_out(&mut self, shards: usize, receivers: &[usize]) {
+        let total_weight: u128 = receivers.iter().map(|member| self.weight(*member)).sum();
         let mut left = shards;
-        let mut remainders = Vec::with_capacity(among.len());
-        for member in among {
+        let mut remainders = Vec::with_capacity(receivers.len());
+        for member in receivers {
             let share = shards as u128 * self.weight(*member);
-            let whole = usize::try_from(share / total).unwrap_or(shards);
+            let whole = usize::try_from(share / total_weight).unwrap_or(shards);
             self.settled[*member] = whole;
             left -= whole;
-            let above = self.held[*member].saturating_sub(whole);
-            let rank = (Reverse(share % total), Reverse(above));
+            let surplus = self.held[*member].saturating_sub(whole);
+            let rank = (Reverse(share % total_weight), Reverse(surplus));
             remainders.push((rank, *member));
         }
         remainders.sort_unstable();
-        for equals in remainders.chunk_by(|(rank, _), (next_rank, _)| rank == next_rank) {
+        for tied in remainders.chunk_by(|(rank, _), (next_rank, _)| rank == next_rank) {
             if left == 0 {
                 return;
             }
-            left -= self.round_up(left, equals.iter().map(|(_, member)| *member));
+            left -= self.round_up(left, tied.iter().map(|(_, member)| *member));
         }
     }
 
     /// Gives one extra shard to each tied member, up to `left` shards in total, and returns the
     /// number assigned. Prefers the zone with the fewest shards, and then the lowest id.
-    fn round_up(&mut self, left: usize, equals: impl Iterator<Item = usize>) -> usize {
-        let equals: Vec<usize> = equals.collect();
-        if equals.len() <= left {
-            for member in &equals {
+    fn round_up(&mut self, left: usize, tied: impl Iterator<Item = usize>) -> usize {
+        let tied: Vec<usize> = tied.collect();
+        if tied.len() <= left {
+            for member in &tied {
                 self.settled[*member] += 1;
             }
-            return equals.len();
+            return tied.len();
         }
 
-        // Each zone's shard count and tied members.
-        let mut zones: BTreeMap<Option<&str>, (usize, VecDeque<usize>)> = BTreeMap::new();
-        for member in equals {
-            let (_, tied) = zones.entry(self.zone(member)).or_default();
-            tied.push_back(member);
+        let mut zones: BTreeMap<Option<&str>, ZoneLoad> = BTreeMap::new();
+        for member in tied {
+            zones.entry(self.zone(member)).or_default().tied.push_back(member);
         }
         for (member, quota) in self.settled.iter().enumerate() {
-            if let Some((shards, _)) = zones.get_mut(&self.zone(member)) {
-                *shards += quota;
+            if let Some(zone) = zones.get_mut(&self.zone(member)) {
+                zone.shards += quota;
             }
         }
 
-        let mut poorest: BinaryHeap<_> = zones.into_values().map(Reverse).collect();
-        let mut given = 0;
-        while given < left
-            && let Some(Reverse((shards, mut members))) = poorest.pop()
+        let mut least_loaded: BinaryHeap<_> = zones.into_values().map(Reverse).collect();
+        let mut assigned = 0;
+        while assigned < left
+            && let Some(Reverse(mut zone)) = least_loaded.pop()
         {
-            if let Some(member) = members.pop_front() {
+            if let Some(member) = zone.tied.pop_front() {
                 self.settled[member] += 1;
-                given += 1;
-                poorest.push(Reverse((shards + 1, members)));
+                assigned += 1;
+                zone.shards += 1;
+                least_loaded.push(Reverse(zone));
             }
         }
-        given
+        assigned
     }
 
     fn weight(&self, member: usize) -> u128 {

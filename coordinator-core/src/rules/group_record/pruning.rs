@@ -35,23 +35,26 @@ impl GroupRecord {
             self.mark_due_as_ended(&due, now);
         }
 
-        let recorded = |record: &MemberRecord| Some(record.tombstone.as_ref()?.recorded_at);
-        let mut times: Vec<_> = self.members.values().filter_map(recorded).collect();
+        let tombstoned_at = |record: &MemberRecord| Some(record.tombstone.as_ref()?.recorded_at);
+        let mut times: Vec<_> = self.members.values().filter_map(tombstoned_at).collect();
         times.sort_unstable();
         let oldest_needed = times.iter().nth_back(MAX_MEMBERS - 1).copied();
         self.members.retain(|(id, incarnation), record| {
-            let is_surplus = |at| Some(at) < oldest_needed && !record.may_have_shards();
-            let should_delete = recorded(record).is_some_and(|at| at < cutoff || is_surplus(at));
+            let is_surplus =
+                |at| oldest_needed.is_some_and(|oldest| at < oldest) && !record.may_have_shards();
+            let should_delete =
+                tombstoned_at(record).is_some_and(|at| at < cutoff || is_surplus(at));
             // A generated name is only reused by the same process, which supplies its own floor.
-            if should_delete && (record.fixed || incarnation.get() >= millis(now)) {
+            let must_remember = record.fixed || incarnation.get() >= millis(now);
+            if should_delete && must_remember {
                 let last = self.retired.entry(id.clone()).or_default();
                 *last = (*last).max(*incarnation);
             }
             !should_delete
         });
 
-        let oldest = millis(now - NUMBER_RETENTION);
-        self.retired.retain(|_, last| last.get() >= oldest);
+        let oldest_retained = millis(now - NUMBER_RETENTION);
+        self.retired.retain(|_, last| last.get() >= oldest_retained);
     }
 
     /// Deletes the oldest tombstone, to fit the record into a store with a size limit. Returns
@@ -105,7 +108,7 @@ impl GroupRecord {
             ranked.extend(entries.into_iter().enumerate());
         }
         ranked.sort_unstable();
-        ranked.into_iter().map(|(_, (_, key))| key.clone()).collect()
+        ranked.into_iter().map(|(_rank, (_departed_at, key))| key.clone()).collect()
     }
 
     /// Deletes an entry, but remembers its incarnation number.
