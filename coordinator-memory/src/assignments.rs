@@ -79,7 +79,7 @@ impl AssignmentRequests for Connection {
                 .data
                 .assignments
                 .keys()
-                .filter(|(other, _)| *other == group)
+                .filter(|(record_group, _)| *record_group == group)
                 .map(|(_, keyspace)| keyspace.clone())
                 .collect();
             Ok(Some(keyspaces))

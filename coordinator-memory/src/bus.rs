@@ -32,7 +32,14 @@ struct Routes {
     feeds: BTreeMap<FeedId, Subscriber>,
     topics: BTreeMap<Topic, BTreeSet<FeedId>>,
     subscriptions: u64,
-    partitions: Vec<(BTreeSet<MemberId>, BTreeSet<MemberId>)>,
+    partitions: Vec<Partition>,
+}
+
+/// Two sets of members that can't exchange messages.
+#[derive(Debug)]
+struct Partition {
+    left: BTreeSet<MemberId>,
+    right: BTreeSet<MemberId>,
 }
 
 #[derive(Debug)]
@@ -77,8 +84,8 @@ impl Bus {
         }
     }
 
-    pub(crate) fn partition(&self, one: BTreeSet<MemberId>, other: BTreeSet<MemberId>) {
-        self.routes.lock().partitions.push((one, other));
+    pub(crate) fn partition(&self, left: BTreeSet<MemberId>, right: BTreeSet<MemberId>) {
+        self.routes.lock().partitions.push(Partition { left, right });
     }
 
     pub(crate) fn heal_partitions(&self) {
@@ -151,7 +158,7 @@ impl Routes {
     }
 
     fn is_partitioned(&self, one: &MemberId, other: &MemberId) -> bool {
-        self.partitions.iter().any(|(left, right)| {
+        self.partitions.iter().any(|Partition { left, right }| {
             (left.contains(one) && right.contains(other))
                 || (left.contains(other) && right.contains(one))
         })
@@ -167,13 +174,13 @@ impl Subscriber {
         let mut delayed = Vec::with_capacity(batch.len());
         for frame in batch {
             let comes_from_log = is_durable && self.reads_log && !frame.topic.is_channel();
-            if comes_from_log
-                || !self.topics.contains(&frame.topic)
-                || random.chance(faults.bus_loss)
-            {
+            if comes_from_log || !self.topics.contains(&frame.topic) {
                 continue;
             }
-            let copies = 1 + usize::from(random.chance(faults.duplicate));
+            if random.chance(faults.bus_loss) {
+                continue;
+            }
+            let copies = if random.chance(faults.duplicate) { 2 } else { 1 };
             for _ in 0..copies {
                 let delay = from.random.delay(publisher_delay) + random.delay(faults.delay);
                 delayed.push((frame, delay));

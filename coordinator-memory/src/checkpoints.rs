@@ -12,6 +12,7 @@ use coordinator_core::{
 use crate::connection::Connection;
 use crate::faults::Faults;
 use crate::history::Event;
+use crate::store_data::CheckpointKey;
 
 impl CheckpointRequests for Connection {
     async fn load(
@@ -24,7 +25,7 @@ impl CheckpointRequests for Connection {
         let group = group.clone();
         let keyspace = keyspace.clone();
         self.request(move |state| {
-            let key = (group.clone(), keyspace.clone(), shard);
+            let key = CheckpointKey::new(&group, &keyspace, shard);
             let load = state.data.checkpoints.entry(key).or_default().load(token);
             if let Load::Loaded(position) = &load {
                 state.observe(|| Event::Loaded {
@@ -41,19 +42,19 @@ impl CheckpointRequests for Connection {
     }
 
     async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, StoreError> {
-        let new = checkpoint.clone();
+        let checkpoint = checkpoint.clone();
         let changes = self.server.changes.clone();
         self.request(move |state| {
-            let key = (new.group.clone(), new.keyspace.clone(), new.shard);
-            let save = state.data.checkpoints.entry(key).or_default().save(&new);
+            let key = CheckpointKey::new(&checkpoint.group, &checkpoint.keyspace, checkpoint.shard);
+            let save = state.data.checkpoints.entry(key).or_default().save(&checkpoint);
             if save == Save::Saved {
                 changes.notify();
                 state.observe(|| Event::Saved {
-                    group: new.group,
-                    keyspace: new.keyspace,
-                    shard: new.shard,
-                    token: new.token,
-                    position: new.position,
+                    group: checkpoint.group,
+                    keyspace: checkpoint.keyspace,
+                    shard: checkpoint.shard,
+                    token: checkpoint.token,
+                    position: checkpoint.position,
                 });
             }
             Ok(save)
@@ -66,14 +67,14 @@ impl CheckpointRequests for Connection {
         group: &Group,
         keyspace: &Keyspace,
     ) -> Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, StoreError> {
-        let key = |shard| (group.clone(), keyspace.clone(), ShardId::new(shard));
+        let key = |shard| CheckpointKey::new(group, keyspace, ShardId::new(shard));
         let keys = key(0)..=key(u16::MAX);
         self.request(move |state| {
             let stored = state
                 .data
                 .checkpoints
                 .range(keys)
-                .filter_map(|((_, _, shard), record)| Some((*shard, record.stored()?)))
+                .filter_map(|(key, record)| Some((key.shard, record.stored()?)))
                 .collect();
             Ok(Some(stored))
         })
@@ -90,8 +91,8 @@ impl CheckpointRequests for Connection {
                 .data
                 .checkpoints
                 .iter()
-                .filter(|((other, _, _), record)| *other == group && record.stored().is_some())
-                .map(|((_, keyspace, _), _)| keyspace.clone())
+                .filter(|(key, record)| key.group == group && record.stored().is_some())
+                .map(|(key, _)| key.keyspace.clone())
                 .collect();
             Ok(Some(claimed))
         })
@@ -105,7 +106,7 @@ impl CheckpointRequests for Connection {
         shard: ShardId,
         new: &StoredCheckpoint,
     ) -> Result<Option<bool>, StoreError> {
-        let key = (group.clone(), keyspace.clone(), shard);
+        let key = CheckpointKey::new(group, keyspace, shard);
         let new = new.clone();
         let changes = self.server.changes.clone();
         self.request(move |state| {
@@ -123,7 +124,7 @@ impl CheckpointRequests for Connection {
         shard: ShardId,
         up_to: FencingToken,
     ) -> Result<Option<bool>, StoreError> {
-        let key = (group.clone(), keyspace.clone(), shard);
+        let key = CheckpointKey::new(group, keyspace, shard);
         let changes = self.server.changes.clone();
         self.request(move |state| {
             let checkpoints = &mut state.data.checkpoints;

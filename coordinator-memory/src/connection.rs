@@ -50,7 +50,7 @@ impl Connection {
             return operation(&mut self.server.state.lock());
         }
 
-        let (send, reply) = oneshot::channel();
+        let (reply_sender, reply) = oneshot::channel();
         let server = self.server.clone();
         let link = self.link.clone();
         drop(tokio::spawn(async move {
@@ -64,7 +64,7 @@ impl Connection {
                 return;
             }
             // The receiver is gone if the request was canceled or timed out.
-            drop(send.send(response));
+            drop(reply_sender.send(response));
         }));
         tokio::select! {
             biased;
@@ -88,7 +88,9 @@ impl Connection {
         let (response, position) = self
             .request(move |state| {
                 let response = operation(state)?;
-                state.data.position.writes += u64::from(is_write(&response));
+                if is_write(&response) {
+                    state.data.position.writes += 1;
+                }
                 Ok((response, state.data.position))
             })
             .await?;

@@ -56,17 +56,19 @@ impl ClusterBus for Connection {
         if !self.is_durable {
             start.__must_be_now_or(MAKE_DURABLE)?;
         }
-        let any = topics.first().cloned().unwrap_or(Topic::new("*"));
+        let first_topic = topics.first().cloned().unwrap_or(Topic::new("*"));
         for topic in topics {
             check_topic("subscribe to", topic)?;
         }
-        self.reach_bus().await.map_err(|error| error.into_bus_error("subscribe to", &any))?;
+        self.reach_bus()
+            .await
+            .map_err(|error| error.into_bus_error("subscribe to", &first_topic))?;
 
         let topics: BTreeSet<_> = topics.iter().cloned().collect();
         let reader = if self.is_durable {
             let reader = self
                 .log_reader(&topics, &start)
-                .map_err(|bad| BusError::rejected("subscribe to", &any, bad))?;
+                .map_err(|error| BusError::rejected("subscribe to", &first_topic, error))?;
             Some(reader)
         } else {
             None

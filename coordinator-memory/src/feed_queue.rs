@@ -88,7 +88,8 @@ impl FeedQueue {
     pub(crate) fn set_connected(&self, connected: bool) {
         let mut state = self.state.lock();
         state.deliver_due(Instant::now());
-        if state.disconnected != connected {
+        let was_connected = !state.disconnected;
+        if connected == was_connected {
             return;
         }
         state.disconnected = !connected;
@@ -171,9 +172,11 @@ impl QueueState {
 
     /// Moves frames whose delay has elapsed to the ready queue.
     fn deliver_due(&mut self, now: Instant) {
-        while let Some(first) = self.in_transit.first_entry()
-            && first.key().0 <= now
-        {
+        while let Some(first) = self.in_transit.first_entry() {
+            let (arrival, _) = *first.key();
+            if arrival > now {
+                break;
+            }
             let frame = first.remove();
             self.push_frame(frame);
         }

@@ -16,10 +16,12 @@ impl HomeRuntime {
     /// the home runtime. Returns `None` if there is neither.
     pub(crate) fn handle(&self) -> Option<Handle> {
         let mut home = self.0.lock();
-        if let Ok(current) = Handle::try_current()
-            && home.as_ref().is_none_or(|home| home.id() != current.id() && has_shut_down(home))
-        {
-            *home = Some(current);
+        if let Ok(current) = Handle::try_current() {
+            let needs_home =
+                home.as_ref().is_none_or(|home| home.id() != current.id() && has_shut_down(home));
+            if needs_home {
+                *home = Some(current);
+            }
         }
         home.clone()
     }

@@ -50,7 +50,7 @@ impl LeaseRequests for Connection {
             if renewal != Renewal::Renewed {
                 return Ok((renewal, None));
             }
-            let identity = state.quarantine().map(|_| state.identity.clone());
+            let identity = state.quarantine().is_some().then(|| state.identity.clone());
             state.record(Event::Renewed {
                 key: claim.key,
                 owner: claim.owner,
@@ -117,13 +117,13 @@ impl LeaseRequests for Connection {
         let notify = self.server.state.lock().notifier.get(subject);
         let change = async {
             let notified = notify.notified();
-            let held_until = {
+            let expires_in = {
                 let state = self.server.state.lock();
                 state.held_until(key).map(|until| until.since(state.now()))
             };
             // Expiry doesn't trigger a notification, so also wake up when the lease is due to
             // expire.
-            match held_until {
+            match expires_in {
                 Some(left) => tokio::select! {
                     biased;
                     () = notified => {}
@@ -173,8 +173,8 @@ impl State {
     /// Grants the lease if it is free and isn't reserved for another waiter.
     fn acquire(&mut self, claim: &Claim) -> Result<Acquisition, StoreError> {
         let context = self.context_for(&claim.key);
-        let before = self.data.holder(&claim.key, context.now);
-        if before.is_none() && context.quarantine.is_none() {
+        let previous_holder = self.data.holder(&claim.key, context.now);
+        if previous_holder.is_none() && context.quarantine.is_none() {
             // The lease may have just expired without the queue task noticing. The first waiter
             // still takes priority over this claim.
             self.wait_queues.start_next_turn(&claim.key, context.now);
@@ -183,15 +183,17 @@ impl State {
         let turn = self.wait_queues.turn(&claim.key, context.now);
         let high_water = self.data.high_water;
         let record = self.data.lease(&claim.key);
-        let mut changed = record.clone();
-        let response = changed.acquire_above(high_water, claim, context)?;
+        let mut updated_record = record.clone();
+        let response = updated_record.acquire_above(high_water, claim, context)?;
         // Retrying a claim returns the same grant, so don't record it again.
-        if let (Acquisition::Granted(token), None) = (&response, before) {
+        if previous_holder.is_none()
+            && let Acquisition::Granted(token) = &response
+        {
             if let Some(turn) = turn.filter(|turn| !turn.admits(claim, context.now)) {
                 let waiter = turn.as_holder(record.token(), context.now);
                 return Ok(Acquisition::HeldBy(waiter));
             }
-            *record = changed;
+            *record = updated_record;
             self.wait_queues.granted(&claim.key);
             self.record(Event::Granted {
                 key: claim.key.clone(),

@@ -46,10 +46,10 @@ impl LinkState {
     ) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         // Give each machine a different uptime.
-        let up = Duration::from_micros(random.random_range(0..1_000_000_000_000));
+        let uptime = Duration::from_micros(random.random_range(0..1_000_000_000_000));
         Self {
             name,
-            clock: Arc::new(MemberClock::new(Moment::since_origin(up), true_time, changes)),
+            clock: Arc::new(MemberClock::new(Moment::since_origin(uptime), true_time, changes)),
             random: Random::new(random),
             faults: Mutex::new(Faults::none()),
             processes: Mutex::new(Processes {

@@ -9,7 +9,7 @@ use coordinator_core::{Frame, FrameKind, Instance, Topic};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Log {
     /// The number of the latest message, even if it has been deleted or lost.
-    pub(crate) last: u64,
+    pub(crate) last_number: u64,
     topics: BTreeMap<Topic, TopicLog>,
     /// The time and topic of every retained message, oldest first.
     arrivals: VecDeque<(Duration, Topic)>,
@@ -30,13 +30,13 @@ impl Log {
         let topic = self.topics.entry(frame.topic.clone()).or_default();
         if frame.kind == FrameKind::Message && frame.stream != 0 {
             let stream = (frame.instance, frame.stream);
-            if topic.sequences.get(&stream) >= Some(&frame.sequence) {
+            if topic.sequences.get(&stream).is_some_and(|latest| frame.sequence <= *latest) {
                 return;
             }
             topic.sequences.insert(stream, frame.sequence);
         }
-        self.last += 1;
-        topic.messages.push_back((self.last, frame.clone()));
+        self.last_number += 1;
+        topic.messages.push_back((self.last_number, frame.clone()));
         self.arrivals.push_back((now, frame.topic.clone()));
     }
 

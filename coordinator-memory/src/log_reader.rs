@@ -41,7 +41,7 @@ impl LogReader {
         let store = settings.fingerprint();
         let after = |number| Position { store, identity: data.position.identity, number };
         let position = match start {
-            Start::Now => after(data.log.last),
+            Start::Now => after(data.log.last_number),
             Start::Oldest => after(data.log.floor(&topics)),
             Start::After(cursor) => {
                 Position::parse(cursor).ok_or_else(|| BadCursor(cursor.clone()))?
@@ -63,7 +63,8 @@ impl LogReader {
     /// Reports a position that belongs to another log (U15). Numbers aren't reused after data loss,
     /// so only a position from another store has to start over.
     fn skip_reset(&mut self, data: &StoreData) -> Option<Gap> {
-        let is_foreign = self.position.store != self.store || self.position.number > data.log.last;
+        let is_foreign =
+            self.position.store != self.store || self.position.number > data.log.last_number;
         if is_foreign {
             self.position.store = self.store;
             self.position.number = data.log.floor(&self.topics);

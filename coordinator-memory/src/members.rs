@@ -18,11 +18,11 @@ impl MemberRequests for Connection {
         self.write(is_member, move |state| {
             let context = state.context();
             let members = state.data.group(&join.group);
-            let before = members.last_incarnation(&join.id);
+            let previous_incarnation = members.last_incarnation(&join.id);
             let joined = members.join(&join, &state.identity, context);
             if let Ok(Joined::Member { incarnation, .. }) = joined {
                 // Retrying a join returns the same incarnation, so don't record it again.
-                if before == Some(incarnation) {
+                if previous_incarnation == Some(incarnation) {
                     state.observe_heartbeat(&join.group, &join.id, incarnation);
                 } else {
                     state.record(Event::Joined {
@@ -44,12 +44,12 @@ impl MemberRequests for Connection {
             |outcome: &HeartbeatOutcome| matches!(outcome, HeartbeatOutcome::Alive { .. });
         self.write(is_alive, move |state| {
             let now = state.now();
-            let before = state.data.versions(&beat.group);
+            let previous_versions = state.data.versions(&beat.group);
             let outcome = state.data.group(&beat.group).heartbeat(&beat, &state.identity, now);
             if let HeartbeatOutcome::Alive { .. } = outcome {
                 state.observe_heartbeat(&beat.group, &beat.id, beat.incarnation);
             }
-            if state.data.versions(&beat.group) != before {
+            if state.data.versions(&beat.group) != previous_versions {
                 state.notifier.notify(&Subject::Group(beat.group));
             }
             Ok(outcome)
@@ -116,12 +116,12 @@ impl MemberRequests for Connection {
 impl State {
     fn observe_heartbeat(&mut self, group: &Group, id: &MemberId, incarnation: Incarnation) {
         let now = self.now();
-        let left = self.data.group(group).ends_in(id, incarnation, now);
+        let expires_in = self.data.group(group).ends_in(id, incarnation, now);
         self.observe(|| Event::Beat {
             group: group.clone(),
             id: id.clone(),
             incarnation,
-            ttl: left.unwrap_or_default(),
+            ttl: expires_in.unwrap_or_default(),
         });
     }
 }

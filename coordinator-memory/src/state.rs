@@ -41,7 +41,7 @@ pub(crate) struct State {
     full_quarantine_ends: Duration,
     quarantine_cause: QuarantineCause,
     /// Where the data ended when it got its current identity.
-    inherited: WritePosition,
+    inherited_position: WritePosition,
     pub(crate) data: StoreData,
     pub(crate) wait_queues: WaitQueues,
     pub(crate) notifier: Notifier,
@@ -53,7 +53,7 @@ impl State {
     pub(crate) fn new(
         clock: WallClock,
         max_ttl: Duration,
-        history: usize,
+        history_limit: usize,
         observer: Option<Observer>,
     ) -> Self {
         Self {
@@ -69,11 +69,11 @@ impl State {
             quarantine_ends: Duration::ZERO,
             full_quarantine_ends: Duration::ZERO,
             quarantine_cause: QuarantineCause::Unknown,
-            inherited: WritePosition::default(),
+            inherited_position: WritePosition::default(),
             data: StoreData::default(),
             wait_queues: WaitQueues::default(),
             notifier: Notifier::default(),
-            history: History::new(history),
+            history: History::new(history_limit),
             observer,
         }
     }
@@ -179,8 +179,8 @@ impl State {
         // versions still increase.
         self.clock.step_forward(RESTART_TIME);
         let former = std::mem::replace(&mut self.data, data);
-        self.data.succeed(&former, self.now());
-        self.keep_lead(&former);
+        self.data.take_over_from(&former, self.now());
+        self.keep_tokens_rising(&former);
         // The snapshot may have been taken before the clock was set back.
         self.data.clamp_to(self.now(), self.max_ttl);
         self.wait_queues.clear_turns();
@@ -188,7 +188,7 @@ impl State {
         self.lost_at = Some(self.date());
         self.identities += 1;
         self.identity = identity(self.identities);
-        self.inherited = self.data.position;
+        self.inherited_position = self.data.position;
         self.data.position.identity = self.identities;
         if let Some(cause) = cause {
             self.start_quarantine(cause);
@@ -198,7 +198,7 @@ impl State {
 
     /// Keeps tokens rising if a busy key has got too far ahead of the clock for the quarantine to
     /// cover (K1). Real stores slow such a key down instead, but this one only loses data on request.
-    fn keep_lead(&mut self, former: &StoreData) {
+    fn keep_tokens_rising(&mut self, former: &StoreData) {
         let highest = former.highest_token();
         let lead = highest.get().saturating_sub(millis(self.now()));
         // A lead that comes from a clock step is lost, as it is on a real store.
@@ -220,15 +220,16 @@ impl State {
         }
     }
 
-    /// Restores the full quarantine unless the store provably has the write at `seen` (I10). Returns
-    /// the position to check next time.
-    pub(crate) fn check_position(&mut self, seen: WritePosition) -> WritePosition {
+    /// Restores the full quarantine unless the store provably has the acknowledged write (I10).
+    /// Returns the position to check next time.
+    pub(crate) fn check_position(&mut self, acknowledged: WritePosition) -> WritePosition {
         let identity = self.data.position.identity;
-        if seen.identity == identity {
-            return seen;
+        if acknowledged.identity == identity {
+            return acknowledged;
         }
-        let writes = self.inherited.writes;
-        let is_intact = seen.identity == self.inherited.identity && seen.writes <= writes;
+        let writes = self.inherited_position.writes;
+        let is_intact = acknowledged.identity == self.inherited_position.identity
+            && acknowledged.writes <= writes;
         if !is_intact && self.quarantine_ends < self.full_quarantine_ends {
             self.quarantine_ends = self.full_quarantine_ends;
             self.quarantine_cause = QuarantineCause::WritesLost;

@@ -23,6 +23,19 @@ pub(crate) struct WritePosition {
     pub(crate) writes: u64,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CheckpointKey {
+    pub(crate) group: Group,
+    pub(crate) keyspace: Keyspace,
+    pub(crate) shard: ShardId,
+}
+
+impl CheckpointKey {
+    pub(crate) fn new(group: &Group, keyspace: &Keyspace, shard: ShardId) -> Self {
+        Self { group: group.clone(), keyspace: keyspace.clone(), shard }
+    }
+}
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StoreData {
     pub(crate) position: WritePosition,
@@ -35,7 +48,7 @@ pub(crate) struct StoreData {
     /// A lower bound for versions, higher than any version reported before the last data loss.
     version_floor: Version,
     pub(crate) assignments: BTreeMap<(Group, Keyspace), AssignmentRecord>,
-    pub(crate) checkpoints: BTreeMap<(Group, Keyspace, ShardId), CheckpointRecord>,
+    pub(crate) checkpoints: BTreeMap<CheckpointKey, CheckpointRecord>,
     pub(crate) log: Log,
 }
 
@@ -106,18 +119,18 @@ impl StoreData {
 
     /// Prepares this data to replace `former` after data loss. Raises versions above any previously
     /// reported, so members that saw a lost version still notice the change.
-    pub(crate) fn succeed(&mut self, former: &Self, now: Moment) {
-        let reported = former
+    pub(crate) fn take_over_from(&mut self, former: &Self, now: Moment) {
+        let highest_reported = former
             .groups
             .values()
             .map(GroupRecord::versions)
             .map(|versions| versions.members.max(versions.reports))
             .fold(former.version_floor, Ord::max);
-        self.version_floor = Version::new((reported.get() + 1).max(millis(now)));
+        self.version_floor = Version::new((highest_reported.get() + 1).max(millis(now)));
         for group in self.groups.values_mut() {
             group.raise_versions(self.version_floor);
         }
-        self.log.last = self.log.last.max(former.log.last);
+        self.log.last_number = self.log.last_number.max(former.log.last_number);
         for lease in self.leases.values_mut() {
             lease.mark_inherited();
         }

@@ -62,7 +62,7 @@ pub(crate) struct MemberClock {
 #[derive(Debug)]
 struct ClockState {
     reading: Moment,
-    at: Instant,
+    adjusted_at: Instant,
     rate: f64,
     /// The sum of all jumps.
     jumped: Duration,
@@ -78,7 +78,7 @@ impl ClockState {
     }
 
     fn now(&self) -> Moment {
-        let elapsed = self.at.elapsed();
+        let elapsed = self.adjusted_at.elapsed();
         // Avoid rounding errors at the default rate.
         if self.has_default_rate() {
             return self.reading + elapsed;
@@ -95,7 +95,7 @@ impl MemberClock {
     pub(crate) fn new(reading: Moment, true_time: WallClock, changes: Arc<Changes>) -> Self {
         let state = Mutex::new(ClockState {
             reading,
-            at: Instant::now(),
+            adjusted_at: Instant::now(),
             rate: 1.0,
             jumped: Duration::ZERO,
             true_time,
@@ -109,7 +109,7 @@ impl MemberClock {
         let mut state = self.state.lock();
         *state = ClockState {
             reading: state.now(),
-            at: Instant::now(),
+            adjusted_at: Instant::now(),
             rate: if rate.is_finite() { rate.max(0.0) } else { 1.0 },
             ..*state
         };
@@ -149,14 +149,15 @@ impl Clock for MemberClock {
     fn wall_millis(&self) -> u64 {
         let state = self.state.lock();
         // The wall clock ignores `rate`. Only steps affect it.
-        let reading = state.true_time.now().as_duration();
-        let reading = i128::try_from(reading.as_millis()).unwrap_or(i128::MAX);
-        let millis = reading.saturating_add(state.wall_offset).max(0);
+        let true_time = state.true_time.now().as_duration();
+        let true_millis = i128::try_from(true_time.as_millis()).unwrap_or(i128::MAX);
+        let millis = true_millis.saturating_add(state.wall_offset).max(0);
         u64::try_from(millis).unwrap_or(u64::MAX)
     }
 
     fn __next_change(&self) -> Option<NextChange> {
-        self.changes.next().filter(|_| self.state.lock().has_default_rate())
+        let change = self.changes.next()?;
+        self.state.lock().has_default_rate().then_some(change)
     }
 }
 

@@ -15,9 +15,12 @@ pub fn is_durable(url: &str) -> bool {
 /// Returns the name of the store at a `memory:` URL, or `None` for any other URL.
 pub fn store_name(url: &str) -> Option<String> {
     let text = url.strip_prefix("memory:")?;
-    let Some((name, query)) = text.split_once('?').filter(|_| is_durable(url)) else {
+    let Some((name, query)) = text.split_once('?') else {
         return Some(text.to_owned());
     };
+    if !is_durable(url) {
+        return Some(text.to_owned());
+    }
     // An application may append `?spill=always` to a URL that already has a query.
     let mut query = Query::parse(&query.replace('?', "&"));
     query.take_if(|name| matches!(name, "durable" | "spill" | "retention"));

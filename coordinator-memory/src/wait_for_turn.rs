@@ -6,7 +6,7 @@ use coordinator_core::{Claim, Key};
 use tokio::time::sleep;
 
 use crate::server::Server;
-use crate::wait_queues::Ticket;
+use crate::wait_queues::{NextPoll, Ticket};
 
 /// Waits in the key's queue until it is this claim's turn.
 pub(crate) async fn wait_for_turn(server: Arc<Server>, claim: Claim) {
@@ -65,20 +65,20 @@ impl Drop for QueueGuard {
 /// empty. This runs outside any member's process, so pausing a waiter doesn't stall the queue.
 async fn run_queue_task(mut task: QueueTask) {
     loop {
-        let (next, now) = {
+        let (next_poll, now) = {
             let mut state = task.server.state.lock();
             let now = state.now();
             let held_until = state.held_until(&task.key);
             (state.wait_queues.poll(&task.key, held_until, now), now)
         };
-        let Some((at, recheck)) = next else {
+        let Some(NextPoll { deadline, recheck }) = next_poll else {
             task.finished = true;
             return;
         };
         tokio::select! {
             biased;
             () = recheck.notified() => {}
-            () = sleep(at.since(now)) => {}
+            () = sleep(deadline.since(now)) => {}
         }
     }
 }

@@ -13,13 +13,20 @@ use tokio::sync::Notify;
 const MIN_TURN: Duration = Duration::from_millis(250);
 const MAX_TURN: Duration = Duration::from_secs(1);
 
+/// Identifies a claim across processes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ClaimKey {
+    instance: Instance,
+    id: ClaimId,
+}
+
 /// The reservation of a free lease for one waiter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Turn {
     owner: MemberId,
     /// The claim that the lease is reserved for. The same process may have other claims further
     /// back in the queue. `None` after a handoff, when any claim from the member is accepted.
-    claim: Option<(Instance, ClaimId)>,
+    claim: Option<ClaimKey>,
     /// When the reservation opens to other claims from the same process. This handles a process
     /// that has replaced its original claim.
     shared_from: Moment,
@@ -37,10 +44,14 @@ pub(crate) struct Turn {
 impl Turn {
     /// Returns whether this claim may acquire the lease now.
     pub(crate) fn admits(&self, claim: &Claim, now: Moment) -> bool {
-        let admitted = |(instance, id)| {
-            instance == claim.instance && (id == claim.id || now >= self.shared_from)
+        if self.owner != claim.owner {
+            return false;
+        }
+        let Some(reserved_for) = self.claim else {
+            return true;
         };
-        self.owner == claim.owner && self.claim.is_none_or(admitted)
+        let is_shared = now >= self.shared_from;
+        reserved_for.instance == claim.instance && (reserved_for.id == claim.id || is_shared)
     }
 
     /// Describes the waiter as if it held the lease.
@@ -57,7 +68,7 @@ impl Turn {
     /// Returns the process the lease is reserved for, or `None` if any of the member's processes
     /// may claim it.
     fn instance(&self) -> Option<Instance> {
-        self.claim.map(|(instance, _)| instance)
+        self.claim.map(|claim| claim.instance)
     }
 }
 
@@ -87,7 +98,7 @@ struct WaitQueue {
 struct Waiter {
     ticket: Ticket,
     owner: MemberId,
-    claim: (Instance, ClaimId),
+    claim: ClaimKey,
     turn_length: Duration,
     woken: Arc<Notify>,
 }
@@ -100,6 +111,14 @@ pub(crate) struct Enqueued {
     pub(crate) woken: Arc<Notify>,
     /// Notified if the queue task is dropped. See [`WaitQueues::claim_task`].
     pub(crate) task_lost: Arc<Notify>,
+}
+
+/// When a queue's task must poll again.
+#[derive(Debug)]
+pub(crate) struct NextPoll {
+    pub(crate) deadline: Moment,
+    /// Notified if the task must poll before the deadline.
+    pub(crate) recheck: Arc<Notify>,
 }
 
 impl WaitQueues {
@@ -119,8 +138,11 @@ impl WaitQueues {
     ) -> Option<Enqueued> {
         let queue = self.by_key.entry(claim.key.clone()).or_default();
         queue.expire_turn(now);
-        let admitted = queue.turn.as_ref().map(|turn| turn.admits(claim, now));
-        if held_until.is_none() && admitted.unwrap_or(queue.waiting.is_empty()) {
+        let is_next = match &queue.turn {
+            Some(turn) => turn.admits(claim, now),
+            None => queue.waiting.is_empty(),
+        };
+        if held_until.is_none() && is_next {
             self.remove_if_idle(&claim.key);
             return None;
         }
@@ -131,7 +153,7 @@ impl WaitQueues {
         queue.waiting.push_back(Waiter {
             ticket,
             owner: claim.owner.clone(),
-            claim: (claim.instance, claim.id),
+            claim: ClaimKey { instance: claim.instance, id: claim.id },
             turn_length: (claim.ttl / 4).clamp(MIN_TURN, MAX_TURN),
             woken: woken.clone(),
         });
@@ -149,7 +171,11 @@ impl WaitQueues {
 
     /// Returns `true` if the queue has no task, in which case the caller must start one.
     pub(crate) fn claim_task(&mut self, key: &Key) -> bool {
-        self.by_key.get_mut(key).is_some_and(|queue| !std::mem::replace(&mut queue.has_task, true))
+        let Some(queue) = self.by_key.get_mut(key) else {
+            return false;
+        };
+        let had_task = std::mem::replace(&mut queue.has_task, true);
+        !had_task
     }
 
     /// Removes a canceled waiter, ending its turn if it had one.
@@ -188,14 +214,14 @@ impl WaitQueues {
         }
     }
 
-    /// Wakes the waiter whose turn it is. Returns a deadline and a `Notify` that signal when to
-    /// poll again, or `None` if the queue is empty and its task should exit.
+    /// Wakes the waiter whose turn it is. Returns `None` if the queue is empty and its task should
+    /// exit.
     pub(crate) fn poll(
         &mut self,
         key: &Key,
         held_until: Option<Moment>,
         now: Moment,
-    ) -> Option<(Moment, Arc<Notify>)> {
+    ) -> Option<NextPoll> {
         let queue = self.by_key.get_mut(key)?;
         queue.expire_turn(now);
         if held_until.is_none() {
@@ -207,9 +233,10 @@ impl WaitQueues {
             self.remove_if_idle(key);
             return None;
         }
-        let turn = queue.turn.as_ref().map(Turn::next_change);
+        let turn_changes_at = queue.turn.as_ref().map(Turn::next_change);
         // There are waiters, so the lease is either held or reserved.
-        Some((held_until.or(turn).unwrap_or(now), queue.recheck.clone()))
+        let deadline = held_until.or(turn_changes_at).unwrap_or(now);
+        Some(NextPoll { deadline, recheck: queue.recheck.clone() })
     }
 
     /// Wakes all queue tasks after the clock or the leases change.
@@ -273,8 +300,8 @@ impl WaitQueue {
             return;
         }
         if let Some(first) = self.waiting.pop_front() {
-            let last = self.waiting.back().map_or(first.ticket, |last| last.ticket);
-            self.turn = Some(first.turn(last, now));
+            let last_ticket = self.waiting.back().map_or(first.ticket, |last| last.ticket);
+            self.turn = Some(first.turn(last_ticket, now));
             first.woken.notify_one();
         }
     }
@@ -286,12 +313,15 @@ impl WaitQueue {
             return;
         };
         let is_due = now >= turn.shared_from;
-        if std::mem::replace(&mut turn.shared, is_due) || !is_due {
+        let was_shared = std::mem::replace(&mut turn.shared, is_due);
+        if was_shared || !is_due {
             return;
         }
         let instance = turn.instance();
-        let last = turn.last_ticket;
-        self.wake_first(|waiter| Some(waiter.claim.0) == instance && waiter.ticket > last);
+        let last_ticket = turn.last_ticket;
+        self.wake_first(|waiter| {
+            Some(waiter.claim.instance) == instance && waiter.ticket > last_ticket
+        });
     }
 
     /// Reserves the lease for a member, whether or not that member is waiting.
@@ -408,7 +438,7 @@ mod tests {
         queues.enqueue(&with(3), None, at(0));
         let waiting = |queues: &WaitQueues| -> Vec<ClaimId> {
             let waiting = queues.by_key[&key].waiting.iter();
-            waiting.map(|waiter| waiter.claim.1).collect()
+            waiting.map(|waiter| waiter.claim.id).collect()
         };
         for (moment, ids) in [(249, vec![2, 3]), (250, vec![2])] {
             poll(&mut queues, at(moment));

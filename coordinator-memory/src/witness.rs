@@ -14,23 +14,23 @@ use crate::store_data::WritePosition;
 pub(crate) struct Witness {
     link: Arc<LinkState>,
     process: Arc<SimProcess>,
-    seen: Mutex<Option<WritePosition>>,
+    acknowledged: Mutex<Option<WritePosition>>,
 }
 
 impl Witness {
     pub(crate) fn new(link: Arc<LinkState>, process: Arc<SimProcess>) -> Self {
-        Self { link, process, seen: Mutex::default() }
+        Self { link, process, acknowledged: Mutex::default() }
     }
 
     pub(crate) fn acknowledge(&self, position: WritePosition) {
-        let mut seen = self.seen.lock();
-        *seen = seen.max(Some(position));
+        let mut acknowledged = self.acknowledged.lock();
+        *acknowledged = acknowledged.max(Some(position));
     }
 
     /// Restores the full quarantine if the write is missing.
     pub(crate) fn check(&self, state: &mut State) {
-        if let Some(seen) = &mut *self.seen.lock() {
-            *seen = state.check_position(*seen);
+        if let Some(acknowledged) = &mut *self.acknowledged.lock() {
+            *acknowledged = state.check_position(*acknowledged);
         }
     }
 
