@@ -313,9 +313,11 @@ impl Election {
             let recovery = context.recoveries.campaign(self.name(), self.ttl());
             // The store has accepted this TTL before. If its limit is lower now, an operator can
             // raise it again.
-            let limit = context.lease_ttl_limit();
-            let accepted = recovery.has_started().then(|| self.ttl());
-            let timing = self.check(limit.max(accepted.unwrap_or(limit)))?;
+            let mut ttl_limit = context.lease_ttl_limit();
+            if recovery.has_started() {
+                ttl_limit = ttl_limit.max(self.ttl());
+            }
+            let timing = self.check(ttl_limit)?;
             let LeaseSource { locks, votes } = self.source(&timing)?;
             if self.inner.config.priority > 0 && !self.node.bus.exists() {
                 return Err(AcquireError::missing_part(self.name(), "bus"));
@@ -384,7 +386,8 @@ impl Election {
         Observer::start(
             &self.node.context,
             locks,
-            (&self.inner.key, &self.name()),
+            &self.inner.key,
+            &self.name(),
             &self.inner.changed,
         )
     }
@@ -456,7 +459,7 @@ impl Election {
             return Err(missing("bus"));
         }
 
-        let store = (*quorum == Quorum::Live).then_some(store).transpose()?;
+        let store = if *quorum == Quorum::Live { Some(store?) } else { None };
         let vote = VoteConfig {
             key: self.inner.key.clone(),
             name: self.inner.config.name.clone(),

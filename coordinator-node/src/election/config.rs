@@ -139,7 +139,7 @@ impl ElectionConfig {
             None => ttl_limit,
         };
         let ttl = self.ttl_or(context.timing.ttl());
-        check_settings((ttl, limit), self.margin, self.drain_timeout, self.stall_limit)
+        check_settings(ttl, limit, self.margin, self.drain_timeout, self.stall_limit)
     }
 
     /// Returns the election's effective TTL, given the node's default.

@@ -35,7 +35,7 @@ const HANDOVER_DELAY: Duration = Duration::from_secs(30);
 /// How long a leader waits to campaign again after being asked to resign, so another member can
 /// win.
 const RESIGN_DELAY: Duration = Duration::from_secs(2);
-/// How often a member checks whether it can take over, in case it is between two campaigns.
+/// How many times a member checks whether it can take over, in case it is between two campaigns.
 const NOMINATION_ATTEMPTS: u32 = 4;
 const NOMINATION_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of candidates a leader tracks.
@@ -67,7 +67,7 @@ struct LedTerm {
     priority: u32,
     candidates: BTreeMap<MemberId, Candidate>,
     /// Whether a request to step down has been logged. Senders repeat it during the drain.
-    was_asked: bool,
+    has_logged_request: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -101,16 +101,22 @@ impl Handovers {
         state.terms.retain(|_, term| !term.handle.is_finished());
         state.terms.insert(
             key.clone(),
-            LedTerm { token, handle, priority, candidates: BTreeMap::new(), was_asked: false },
+            LedTerm {
+                token,
+                handle,
+                priority,
+                candidates: BTreeMap::new(),
+                has_logged_request: false,
+            },
         );
         let mail = state.mail.clone();
         drop(state);
 
         // A request can arrive before the response to the grant, and isn't stored a second time.
         for message in mail.messages() {
-            if let ElectionMessage::Resign { key: asked, .. }
-            | ElectionMessage::HandOverTerm { key: asked, .. } = &message
-                && asked == key
+            if let ElectionMessage::Resign { key: requested_key, .. }
+            | ElectionMessage::HandOverTerm { key: requested_key, .. } = &message
+                && requested_key == key
             {
                 self.handle(message);
             }
@@ -196,7 +202,8 @@ impl Handovers {
                     && term.token == token
                     && !term.handle.is_finished()
                 {
-                    if !std::mem::replace(&mut term.was_asked, true) {
+                    if !term.has_logged_request {
+                        term.has_logged_request = true;
                         info!(%key, "asked to resign");
                     }
                     term.handle.drain(None);
@@ -234,7 +241,8 @@ impl Handovers {
         if let Some(term) = state.terms.get_mut(key)
             && to != self.context.member_id
         {
-            if !std::mem::replace(&mut term.was_asked, true) {
+            if !term.has_logged_request {
+                term.has_logged_request = true;
                 info!(%key, member = %to, "asked to hand over");
             }
             term.handle.drain(Some(to));

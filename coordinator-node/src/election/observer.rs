@@ -58,10 +58,11 @@ impl Observer {
     pub(crate) fn start(
         context: &Arc<Context>,
         locks: Option<Arc<dyn LockBackend>>,
-        (key, name): (&Key, &str),
+        key: &Key,
+        name: &str,
         changed: &Arc<Notify>,
     ) -> Self {
-        let (send, terms) = watch::channel(None);
+        let (sender, terms) = watch::channel(None);
         let task = locks.map(|locks| {
             let watcher = TermWatcher {
                 random: context.fork_random(),
@@ -70,7 +71,7 @@ impl Observer {
                 locks,
                 key: key.clone(),
                 changed: changed.clone(),
-                terms: send,
+                terms: sender,
             };
             Arc::new(context.spawn_until_dropped(watcher.run()))
         });
@@ -127,7 +128,7 @@ impl TermWatcher {
             let mut hint = backend_call::hint_or_never(self.locks.changed(&self.key)).boxed();
             let local_change = self.changed.notified();
             // Polling the future once subscribes to change hints.
-            let armed = futures_util::poll!(&mut hint).is_ready();
+            let hint_was_ready = futures_util::poll!(&mut hint).is_ready();
             let holder = backend_call::call_within(SLOW_POLL, self.locks.holder(&self.key));
             let delay = match holder.await {
                 Ok(Ok(holder)) => {
@@ -144,7 +145,7 @@ impl TermWatcher {
                     self.backoff.next(&mut self.random)
                 }
             };
-            if armed {
+            if hint_was_ready {
                 // Avoid spinning if the hint is always ready.
                 sleep(self.backoff.next(&mut self.random).min(delay)).await;
                 continue;

@@ -18,6 +18,8 @@ use crate::runtime::portable::{sleep, timeout};
 
 /// How often to resend the request, in case it was lost.
 const RESEND_INTERVAL: Duration = Duration::from_secs(1);
+/// How many times in a row a member other than the leader retries a failed send.
+const MAX_SEND_RETRIES: u32 = 3;
 
 impl Election {
     /// Transfers leadership to `successor`, and waits until it has taken over. Any member can call
@@ -52,14 +54,14 @@ impl Election {
             let mut observer = self.observe();
             let context = &self.node.context;
             let ttl = self.ttl();
-            let known = timeout(ttl.min(MAX_TTL), observer.leader()).await;
+            let current_term = timeout(ttl.min(MAX_TTL), observer.leader()).await;
             if context.runtime_ended.is_cancelled() {
                 return Err(TransferError::Unavailable {
                     name: self.name(),
                     source: RuntimeEnded.into(),
                 });
             }
-            let Ok(Some(term)) = known else {
+            let Ok(Some(term)) = current_term else {
                 return Err(TransferError::NoLeader { name: self.name() });
             };
             if term.leader == *successor {
@@ -122,7 +124,7 @@ impl Election {
             handovers.handle(message.clone());
             match handovers.send(message).await {
                 Ok(()) => failures = 0,
-                Err(_) if leading || failures < 3 => failures += 1,
+                Err(_) if leading || failures < MAX_SEND_RETRIES => failures += 1,
                 Err(error) => {
                     return TransferError::Unavailable { name: self.name(), source: error.into() };
                 }

@@ -138,9 +138,11 @@ impl Voters {
             return Ok(votes);
         };
         // Don't compare the margins, because the margin only affects the leader.
-        let (quorum, ttl) = (&votes.config.quorum, votes.config.timing.ttl());
-        let (new_quorum, new_ttl) = (&config.quorum, config.timing.ttl());
-        if (quorum, ttl) != (new_quorum, new_ttl) {
+        let quorum = &votes.config.quorum;
+        let ttl = votes.config.timing.ttl();
+        let new_quorum = &config.quorum;
+        let new_ttl = config.timing.ttl();
+        if quorum != new_quorum || ttl != new_ttl {
             return Err(format!(
                 "this node already uses {quorum:?} with a TTL of {ttl:?} for this election, \
                  and cannot also use {new_quorum:?} with {new_ttl:?}"

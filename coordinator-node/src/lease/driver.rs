@@ -59,16 +59,16 @@ pub(crate) fn campaign(
     config: CampaignConfig,
 ) -> impl Future<Output = CampaignResult> + use<> {
     let name = config.name.clone();
-    let (send, elected) = oneshot::channel();
+    let (sender, elected) = oneshot::channel();
     let withdraw = CancellationToken::new();
     match context.check_accepts(config.kind, &name) {
         Ok(()) => {
-            let driver = Driver::new(context, locks, config, withdraw.clone(), send);
+            let driver = Driver::new(context, locks, config, withdraw.clone(), sender);
             // Detach the driver task. It exits when it is done with the lease or when `stopping` is
             // canceled.
             drop(context.tasks.spawn(driver.run()));
         }
-        Err(refused) => drop(send.send(Err(refused))),
+        Err(refused) => drop(sender.send(Err(refused))),
     }
     let withdraw = withdraw.drop_guard();
     async move {
@@ -230,8 +230,8 @@ impl Driver {
         let mut draining = false;
         while self.finished.borrow().is_none() {
             let waiting = !withdrawn && self.state.is_none();
-            let warns = waiting && self.config.role.warns_of_long_wait();
-            let deadline = [self.machine.deadline(), warns.then_some(self.wait.warn_at)]
+            let may_warn = waiting && self.config.role.warns_of_long_wait();
+            let deadline = [self.machine.deadline(), may_warn.then_some(self.wait.warn_at)]
                 .into_iter()
                 .flatten()
                 .min();
@@ -246,7 +246,7 @@ impl Driver {
                     }
                 }
                 alarm = self.alarm.response() => self.handle_alarm(&alarm),
-                () = self.context.clock.sleep_until(deadline) => self.tick(warns),
+                () = self.context.clock.sleep_until(deadline) => self.tick(may_warn),
                 () = self.work_stopped.cancelled(), if !stopped => {
                     stopped = true;
                     self.dispatch(Event::WorkStopped);
@@ -309,12 +309,14 @@ impl Driver {
         }
 
         let outcome = match event {
-            Event::Renewed { .. } => "renewed",
-            Event::Gone { .. } => "lost",
-            Event::Failed { .. } => "failed",
-            _ => "",
+            Event::Renewed { .. } => Some("renewed"),
+            Event::Gone { .. } => Some("lost"),
+            Event::Failed { .. } => Some("failed"),
+            _ => None,
         };
-        if self.state.is_some() && !outcome.is_empty() {
+        if self.state.is_some()
+            && let Some(outcome) = outcome
+        {
             let labels = [("key", self.config.label.as_str()), ("outcome", outcome)];
             telemetry::count(telemetry::RENEWALS, 1, &labels);
         }
@@ -349,8 +351,11 @@ impl Driver {
     /// Handles a hint that the grant may have been lost. Sends a renewal to check whether the grant
     /// is still valid.
     fn handle_alarm(&mut self, alarm: &Result<(), LockError>) {
-        if matches!(alarm, Err(LockError::Unavailable { source, .. }) if source.is::<NewQuarantine>())
-        {
+        let is_new_quarantine = matches!(
+            alarm,
+            Err(LockError::Unavailable { source, .. }) if source.is::<NewQuarantine>()
+        );
+        if is_new_quarantine {
             // The lease isn't in doubt (I9), but it may be before the renewal completes (P17).
             if let Some(state) = &self.state {
                 self.listen(state.lease_info().token);
@@ -385,13 +390,12 @@ impl Driver {
         self.state.as_ref().is_some_and(|state| state.token().is_ok())
     }
 
-    fn tick(&mut self, warns: bool) {
-        if warns && self.context.now() >= self.wait.warn_at {
+    fn tick(&mut self, may_warn: bool) {
+        if may_warn && self.context.now() >= self.wait.warn_at {
             self.wait.warn(&self.context, self.config.kind, &self.config.key);
         }
         if let Some(state) = &self.state {
-            let at = state.last_progress();
-            self.dispatch(Event::Progress { at });
+            self.dispatch(Event::Progress { at: state.last_progress() });
         }
         self.dispatch(Event::Tick);
     }

@@ -99,7 +99,8 @@ impl CampaignConfig {
 
 /// Validates the settings common to elections and locks, and returns the resulting timing.
 pub(crate) fn check_settings(
-    (ttl, ttl_limit): (Duration, Duration),
+    ttl: Duration,
+    ttl_limit: Duration,
     margin: Option<Duration>,
     drain_timeout: Option<Duration>,
     stall_limit: Option<Duration>,

@@ -20,7 +20,8 @@ impl TermRecord {
         if context.backend.locks.as_ref()?.store() != lease.store {
             return None;
         }
-        let (kind, name) = lease.key.as_str().split_once('/')?.1.split_once('/')?;
+        let (_group, unscoped) = lease.key.as_str().split_once('/')?;
+        let (kind, name) = unscoped.split_once('/')?;
         let entry = HistoryEntry::new(kind, name, lease.token);
         recorder.record(&HistoryEntry { to: Some(lease.owner.clone()), ..entry.clone() });
         Some(Box::new(Self { entry, began: context.now(), drain_cause: None }))

@@ -44,8 +44,8 @@ impl Gate {
 
         let mut tickets = request.lock.slots(self.ticket_kind, TICKETS);
         // Read the tickets before taking one, so that two callers never wait for each other.
-        let mut earlier = request.confirmed_holders(&tickets).await?;
-        if earlier.iter().all(Option::is_none)
+        let mut holders = request.confirmed_holders(&tickets).await?;
+        if holders.iter().all(Option::is_none)
             && let Some(gate) = campaign(Patience::Once).await?
         {
             return Ok(Some(gate));
@@ -57,27 +57,27 @@ impl Gate {
         // Start at a random ticket, so that concurrent callers rarely collide.
         let first = request.context.fork_random().random_range(0..TICKETS);
         tickets.rotate_left(first.into());
-        earlier.rotate_left(first.into());
-        let ticket = match request.first_free(&tickets, &earlier, Role::Queue).await? {
+        holders.rotate_left(first.into());
+        let own_ticket = match request.first_free(&tickets, &holders, Role::Queue).await? {
             None => request.campaign(&tickets[0], Role::Queue, patience).await?,
             ticket => ticket,
         };
 
-        let mut earlier: Vec<_> = tickets
+        let mut tickets_ahead: Vec<_> = tickets
             .into_iter()
-            .zip(earlier)
+            .zip(holders)
             .filter_map(|(key, holder)| Some((key, holder?)))
             .collect();
         // The newest ticket usually ends last, so watching it first avoids most wakeups.
-        earlier.sort_by_key(|(_, holder)| Reverse(holder.token));
+        tickets_ahead.sort_by_key(|(_, holder)| Reverse(holder.token));
         let entered = async {
-            for (ticket, holder) in &earlier {
+            for (ticket, holder) in &tickets_ahead {
                 let ended = || grant_ended(request, ticket, holder).map_ok(Some);
                 request.retry(patience, ended).await?;
             }
             campaign(patience).await
         };
         // Later callers only yield to tickets, so start over if ours is lost.
-        request.while_holding(ticket.as_slice(), Box::pin(entered)).await
+        request.while_holding(own_ticket.as_slice(), Box::pin(entered)).await
     }
 }

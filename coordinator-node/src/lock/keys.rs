@@ -109,7 +109,8 @@ pub enum LockLeaseKind {
 impl LockLease {
     /// Parses a lease's key and stored owner. Returns `None` for other leases, such as elections.
     pub fn parse(key: &Key, owner: &MemberId) -> Option<Self> {
-        let (kind, rest) = key.as_str().split_once('/')?.1.split_once('/')?;
+        let (_group, unscoped) = key.as_str().split_once('/')?;
+        let (kind, rest) = unscoped.split_once('/')?;
         let lease = |name: &str, member: &str, kind| {
             Some(Self { name: name.to_owned(), member: member.into(), kind })
         };
@@ -122,10 +123,14 @@ impl LockLease {
                 let (name, slot) = split_slot(rest)?;
                 (name, LockLeaseKind::Permit { slot, limit })
             }
-            (READER, OwnerTag::Reader) => (split_slot(rest)?.0, LockLeaseKind::Reader),
+            (READER, OwnerTag::Reader) => {
+                let (name, _) = split_slot(rest)?;
+                (name, LockLeaseKind::Reader)
+            }
             (WRITER, _) => (rest, LockLeaseKind::Writer),
             (READER | SEMAPHORE_QUEUE | RW_QUEUE, _) => {
-                (split_slot(rest)?.0, LockLeaseKind::Internal)
+                let (name, _) = split_slot(rest)?;
+                (name, LockLeaseKind::Internal)
             }
             (SEMAPHORE_GATE | RW_GATE, _) => (rest, LockLeaseKind::Internal),
             _ => return None,

@@ -126,12 +126,12 @@ pub(super) fn acquire<'f>(
                 // The work only starts with the last lock.
                 let is_last = held.len() + 1 == count;
                 let role = if is_last { Role::Work } else { Role::Part };
-                let next = request.campaign(key, role, patience);
-                let Some(next) = request.while_holding(&held, next).await? else {
+                let campaign = request.campaign(key, role, patience);
+                let Some(lease) = request.while_holding(&held, campaign).await? else {
                     request.release(held).await;
                     return Ok(None);
                 };
-                held.push(next);
+                held.push(lease);
             }
             Ok(held.pop().map(|last| last.join(held)))
         };

@@ -183,19 +183,19 @@ async fn exclude_readers(
         Err(AcquireError::Unavailable { .. }) => None,
         Err(error) => return Err(error),
     };
-    let left: Vec<_> = slots
+    let remaining_slots: Vec<_> = slots
         .iter()
         .enumerate()
         .filter(|&(index, _)| vacated.as_ref().is_none_or(|vacated| !vacated[index]))
         .map(|(_, slot)| slot)
         .collect();
 
-    let batch = match patience {
+    let batch_size = match patience {
         Patience::Once => SINGLE_ATTEMPT_BATCH,
         Patience::Wait => slots.len(),
     };
-    for slots in left.chunks(batch) {
-        let vacated = slots.iter().map(|slot| vacate(request, slot, patience));
+    for batch in remaining_slots.chunks(batch_size) {
+        let vacated = batch.iter().map(|slot| vacate(request, slot, patience));
         if try_join_all(vacated).await?.contains(&false) {
             return Ok(None);
         }

@@ -36,7 +36,8 @@ impl<'a> Request<'a> {
             .map_err(|error| rejected(error.into()))?;
         let ttl = config.ttl.unwrap_or(context.timing.ttl());
         let timing = check_settings(
-            (ttl, context.lease_ttl_limit()),
+            ttl,
+            context.lease_ttl_limit(),
             config.margin,
             config.drain_timeout,
             config.stall_limit,
@@ -67,7 +68,7 @@ impl<'a> Request<'a> {
             label: label.into(),
             timing: self.timing,
             patience,
-            stall_limit: lock.config.stall_limit.filter(|_| role.is_work()),
+            stall_limit: if role.is_work() { lock.config.stall_limit } else { None },
             drain_timeout: lock.drain_timeout(),
             floor: None,
             // No work depends on a place in the queue, so a dead waiter should lose it immediately.
@@ -127,7 +128,8 @@ impl<'a> Request<'a> {
             match attempt().await {
                 Ok(None) => {}
                 Err(AcquireError::Unavailable { name, source }) => {
-                    if warn_at.take_if(|at| self.context.now() >= *at).is_some() {
+                    if warn_at.is_some_and(|at| self.context.now() >= at) {
+                        warn_at = None;
                         warn!(%name, error = %source, "still waiting for a lock");
                     }
                 }

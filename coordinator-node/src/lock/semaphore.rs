@@ -144,8 +144,10 @@ impl PermitRequest<'_> {
             return Ok(Some(permit));
         }
 
-        let tag = first_waiter.and_then(|waiter| Some(OwnerTag::split(&waiter.owner)?.1));
-        let limits_may_differ = !self.is_strict() || matches!(tag, Some(OwnerTag::OwnLimit(_)));
+        let waiter_has_own_limit = first_waiter.is_some_and(|waiter| {
+            matches!(OwnerTag::split(&waiter.owner), Some((_, OwnerTag::OwnLimit(_))))
+        });
+        let limits_may_differ = !self.is_strict() || waiter_has_own_limit;
         let entered = tokio::select! {
             biased;
             entered = self.gate.enter(request, Patience::Wait) => entered?,
@@ -167,9 +169,9 @@ impl PermitRequest<'_> {
     /// Takes a slot that is still free after the current first waiter has been served (Q3).
     async fn try_acquire(&self) -> CampaignResult {
         let request = &self.request;
-        let (ahead, mut holders) = self.read().await?;
-        if let Some(ahead) = ahead {
-            if let Some(permit) = self.take_beyond_limit_of(&ahead, &holders).await? {
+        let (first_waiter, mut holders) = self.read().await?;
+        if let Some(first_waiter) = first_waiter {
+            if let Some(permit) = self.take_beyond_limit_of(&first_waiter, &holders).await? {
                 return Ok(Some(permit));
             }
             let deadline = request.context.now() + PASS_TIMEOUT;
@@ -179,9 +181,9 @@ impl PermitRequest<'_> {
                     return Ok(None);
                 }
                 request.sleep(&mut backoff).await;
-                let waiter;
-                (waiter, holders) = self.read().await?;
-                if waiter.is_none_or(|waiter| waiter.token != ahead.token) {
+                let (waiter, latest_holders) = self.read().await?;
+                holders = latest_holders;
+                if waiter.is_none_or(|waiter| waiter.token != first_waiter.token) {
                     break;
                 }
             }
@@ -194,8 +196,8 @@ impl PermitRequest<'_> {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
         loop {
             // The queue reports any failure, and we must not lose our place in it.
-            if let Ok((Some(ahead), holders)) = self.read().await
-                && let Ok(Some(permit)) = self.take_beyond_limit_of(&ahead, &holders).await
+            if let Ok((Some(first_waiter), holders)) = self.read().await
+                && let Ok(Some(permit)) = self.take_beyond_limit_of(&first_waiter, &holders).await
             {
                 return Ok(Some(permit));
             }
@@ -235,6 +237,7 @@ impl PermitRequest<'_> {
         self.request.first_free(&self.slots[first..], &holders[first..], Role::Slot).await
     }
 
+    /// Returns `true` unless this handle allows other limits.
     fn is_strict(&self) -> bool {
         self.request.lock.mode.tag() == Some(OwnerTag::Limit(self.limit))
     }
@@ -247,7 +250,7 @@ impl PermitRequest<'_> {
         let mut gate = slots.pop().flatten();
         // A dead process must not keep its place in the queue, or impose its limit (Y8).
         let may_be_obsolete =
-            |holder: &Holder| holder.unconfirmed && self.other_limit(holder).is_some();
+            |holder: &Holder| holder.unconfirmed && self.conflicting_limit(holder).is_some();
         if gate.iter().any(|holder| holder.unconfirmed)
             || slots.iter().flatten().any(may_be_obsolete)
         {
@@ -256,7 +259,7 @@ impl PermitRequest<'_> {
         }
 
         for holder in slots.iter().flatten().chain(&gate) {
-            if let Some((member, theirs)) = self.other_limit(holder) {
+            if let Some((member, theirs)) = self.conflicting_limit(holder) {
                 let error = format!(
                     "`{member}` is using it with a limit of {theirs}, not {}; use the same limit \
                      in every process, or allow other limits while you change it",
@@ -269,7 +272,7 @@ impl PermitRequest<'_> {
     }
 
     /// Returns the holder's name and limit if that limit differs from ours, and neither allows that.
-    fn other_limit<'h>(&self, holder: &'h Holder) -> Option<(&'h str, u16)> {
+    fn conflicting_limit<'h>(&self, holder: &'h Holder) -> Option<(&'h str, u16)> {
         let (member, OwnerTag::Limit(limit)) = OwnerTag::split(&holder.owner)? else {
             return None;
         };

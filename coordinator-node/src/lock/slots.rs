@@ -38,8 +38,11 @@ impl Request<'_> {
                 Err(error @ AcquireError::Unavailable { .. }) => {
                     let is_explained =
                         is_stuck || is_quarantined(&error) || Blocked::find(&error).is_some();
-                    if !is_explained && std::mem::replace(&mut has_unexplained_failure, true) {
-                        return Err(error);
+                    if !is_explained {
+                        if has_unexplained_failure {
+                            return Err(error);
+                        }
+                        has_unexplained_failure = true;
                     }
                     failure.get_or_insert(error);
                 }

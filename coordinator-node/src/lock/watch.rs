@@ -59,10 +59,11 @@ async fn take_from_crashed(
     if !request.store.capabilities().pauses {
         return Ok(None);
     }
-    let mut tried = BTreeSet::from([request.context.instance]);
+    let mut tried_instances = BTreeSet::from([request.context.instance]);
     for (slot, holder) in slots.iter().zip(holders) {
-        if holder.as_ref().is_some_and(|holder| tried.insert(holder.instance))
-            && let Some(held) = request.campaign(slot, Role::Slot, Patience::Once).await?
+        let Some(holder) = holder else { continue };
+        let is_untried = tried_instances.insert(holder.instance);
+        if is_untried && let Some(held) = request.campaign(slot, Role::Slot, Patience::Once).await?
         {
             return Ok(Some(held));
         }

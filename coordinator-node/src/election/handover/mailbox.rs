@@ -126,12 +126,12 @@ impl Contents {
     /// Ignores a truncated message, so that the next one repairs a damaged mailbox.
     pub(crate) fn decode(epoch: Epoch, mut document: Bytes) -> Self {
         let mut entries = Vec::new();
-        while let Some(length) = document.first_chunk().copied() {
-            let end = 2 + usize::from(u16::from_be_bytes(length));
+        while let Some(prefix) = document.first_chunk().copied() {
+            let end = prefix.len() + usize::from(u16::from_be_bytes(prefix));
             if end > document.len() {
                 break;
             }
-            entries.push(document.split_to(end).slice(2..));
+            entries.push(document.split_to(end).slice(prefix.len()..));
         }
         Self { epoch: Some(epoch), entries }
     }

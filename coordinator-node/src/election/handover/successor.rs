@@ -55,14 +55,14 @@ impl Successor<'_> {
             return self.verdict(self.handovers.nominate_patiently(self.key).await);
         }
 
-        let listed = || roster()?.into_iter().find(|member| member.id == *self.id);
-        let is_older = |member: &Member| !replies_to_probes(member);
+        let find_in_roster = || roster()?.into_iter().find(|member| member.id == *self.id);
+        let ignores_probes = |member: &Member| !replies_to_probes(member);
         // The roster can lag behind the store, but vote-based elections work without the store.
         let member = match self.look_up().await {
-            Err(error @ TransferError::Unavailable { .. }) => Some(listed().ok_or(error)?),
-            found => found?.or_else(listed),
+            Err(error @ TransferError::Unavailable { .. }) => Some(find_in_roster().ok_or(error)?),
+            found => found?.or_else(find_in_roster),
         };
-        if member.as_ref().is_some_and(is_older) {
+        if member.as_ref().is_some_and(ignores_probes) {
             return Ok(());
         }
 
@@ -74,8 +74,8 @@ impl Successor<'_> {
         }
 
         // Without a store, the successor's first heartbeat may only just have arrived.
-        match member.or_else(listed) {
-            Some(member) if !is_older(&member) => {
+        match member.or_else(find_in_roster) {
+            Some(member) if !ignores_probes(&member) => {
                 Err(self.not_ready("is not a candidate, or is not responding"))
             }
             None if roster().is_some() => Err(self.unknown()),
@@ -169,7 +169,8 @@ impl Successor<'_> {
         for count in 1..=MAX_PROBES {
             sent = call_within(REQUEST_TIMEOUT, self.handovers.send(probe.clone())).await?;
             let ended = timeout(PROBE_INTERVAL, received.until_ready(&mut messages, id)).await;
-            if ended.is_ok() || (received.reply.is_some() && count >= MIN_PROBES) {
+            let has_final_reply = received.reply.is_some() && count >= MIN_PROBES;
+            if ended.is_ok() || has_final_reply {
                 break;
             }
         }
@@ -182,12 +183,13 @@ impl Successor<'_> {
     }
 
     fn verdict(&self, reply: Readiness) -> Result<(), TransferError> {
-        Err(self.not_ready(match reply {
+        let reason = match reply {
             Readiness::Ready => return Ok(()),
             Readiness::NotCampaigning => "is not a candidate",
             Readiness::Draining => "is shutting down",
             Readiness::Disconnected => "cannot reach the store",
-        }))
+        };
+        Err(self.not_ready(reason))
     }
 
     fn not_ready(&self, reason: &'static str) -> TransferError {

@@ -123,7 +123,8 @@ impl LockBackend for LiveLocks {
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
-        Ok(self.renew_with_identity(claim, token).await?.0)
+        let (renewal, _) = self.renew_with_identity(claim, token).await?;
+        Ok(renewal)
     }
 
     /// The votes can only shorten the trust window, so the store's identity proves as much as it

@@ -42,12 +42,13 @@ struct CurrentClaim {
 impl CurrentClaim {
     /// Returns `true` if a different claim owns this term.
     fn belongs_to_other(&self, claim: ClaimId, token: FencingToken) -> bool {
-        self.active.is_some_and(|(id, taken)| taken == token && id != claim)
+        self.active.is_some_and(|(owner, term)| term == token && owner != claim)
     }
 
+    /// Marks the term as released. Returns `true` if `claim` owned it.
     fn release(&mut self, claim: ClaimId, token: FencingToken) -> bool {
         self.last_released = self.last_released.max(Some(token));
-        self.active.take_if(|taken| *taken == (claim, token)).is_some()
+        self.active.take_if(|active| *active == (claim, token)).is_some()
     }
 }
 
@@ -75,7 +76,10 @@ impl Votes {
     pub(super) async fn yield_term(&self, claim: &Claim, token: FencingToken) {
         let was_current = {
             let mut current = self.current.lock();
-            !current.belongs_to_other(claim.id, token) && current.release(claim.id, token)
+            if current.belongs_to_other(claim.id, token) {
+                return;
+            }
+            current.release(claim.id, token)
         };
         if was_current {
             self.voter.resign(token.get(), None).await;
@@ -223,9 +227,9 @@ impl LockBackend for Votes {
 
     async fn changed(&self, key: &Key) -> Result<(), LockError> {
         let mut view = self.voter.view();
-        let known = view.borrow().leader.as_ref().map(|leader| leader.reign);
-        let other = |view: &ElectionView| view.leader.as_ref().map(|leader| leader.reign) != known;
-        view.wait_for(other)
+        let reign_of = |view: &ElectionView| view.leader.as_ref().map(|leader| leader.reign);
+        let initial_reign = reign_of(&view.borrow());
+        view.wait_for(|view| reign_of(view) != initial_reign)
             .await
             .map(drop)
             .map_err(|_| LockError::unavailable("watch", key, "the node has stopped"))

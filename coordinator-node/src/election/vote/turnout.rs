@@ -78,13 +78,13 @@ impl Turnout {
         Some(format!(
             "only {voting} of {total} members {verb} voting, and a leader needs {quorum} votes \
              (no answer from {}); {remedy}",
-            listed(&silent)
+            format_names(&silent)
         ))
     }
 }
 
 /// Lists the first few names, each shortened so that the health report has room for the remedy.
-fn listed(members: &[&MemberId]) -> String {
+fn format_names(members: &[&MemberId]) -> String {
     let mut names: Vec<_> =
         members.iter().take(MAX_NAMED).map(|member| format!("`{:.64}`", member.as_str())).collect();
     if members.len() > MAX_NAMED {

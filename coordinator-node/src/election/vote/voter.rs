@@ -26,10 +26,13 @@ use crate::runtime::watch;
 use crate::telemetry;
 
 /// Capacity of the voter's request channel.
-const REQUESTS: usize = 64;
+const REQUEST_CAPACITY: usize = 64;
 
 /// Maximum number of queued outgoing messages.
 const SEND_QUEUE_CAPACITY: usize = 1_024;
+
+/// Maximum number of members whose mismatched configuration is logged.
+const MAX_WARNED_MEMBERS: usize = 64;
 
 /// This node's view of the election.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,7 +88,7 @@ impl Voter {
         check_payload_limit(context, config, &*bus)?;
         warn_if_two_voters(config);
 
-        let (requests, receiver) = mpsc::channel(REQUESTS);
+        let (requests, receiver) = mpsc::channel(REQUEST_CAPACITY);
         let local_campaigns = Arc::new(watch::Sender::default());
         let campaigns = local_campaigns.subscribe();
         let driver = Driver::new(context, membership, config, bus, receiver, campaigns);
@@ -117,10 +120,10 @@ impl Voter {
 
     /// Announces the end of a term, and waits until the message has been sent.
     pub(super) async fn resign(&self, term: u64, next: Option<MemberId>) {
-        let (sent, left) = oneshot::channel();
+        let (sent, receiver) = oneshot::channel();
         if self.requests.send(VoterRequest::Resign { term, next, sent }).await.is_ok() {
             // An error means the node has stopped.
-            drop(left.await);
+            drop(receiver.await);
         }
     }
 }
@@ -320,7 +323,9 @@ impl Driver {
     /// Warns about a mismatch once per member. Mismatches are expected while a change to the voter
     /// list rolls out, but shouldn't persist.
     fn warn_once(&mut self, from: &MemberId) {
-        if self.warned_members.len() < 64 && self.warned_members.insert(from.clone()) {
+        if self.warned_members.len() < MAX_WARNED_MEMBERS
+            && self.warned_members.insert(from.clone())
+        {
             let election = &self.label;
             warn!(election, member = %from, "member has a different voter list or TTL; votes to and from it are ignored");
         }
@@ -334,9 +339,10 @@ impl Driver {
 
     fn update_voters(&mut self) {
         if let Some(members) = &self.members {
-            let seen: BTreeSet<_> = members.current().into_iter().map(|member| member.id).collect();
-            self.turnout.set_members(seen.clone());
-            self.dispatch(Event::Seen(seen));
+            let member_ids: BTreeSet<_> =
+                members.current().into_iter().map(|member| member.id).collect();
+            self.turnout.set_members(member_ids.clone());
+            self.dispatch(Event::Seen(member_ids));
         }
     }
 
@@ -344,11 +350,10 @@ impl Driver {
         let LocalCampaigns { count, floor } = *self.local_campaigns.borrow_and_update();
         if count == 0 {
             self.turnout.clear();
+            self.dispatch(Event::StandDown);
+        } else {
+            self.dispatch(Event::Stand { floor });
         }
-        self.dispatch(match count {
-            0 => Event::StandDown,
-            _ => Event::Stand { floor },
-        });
     }
 
     fn handle_request(&mut self, request: VoterRequest) {

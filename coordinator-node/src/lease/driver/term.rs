@@ -102,9 +102,10 @@ impl Driver {
     /// come from the guard.
     pub(super) fn lose(&mut self, cause: LostCause) {
         let Some(state) = &self.state else { return };
-        if std::mem::replace(&mut self.lost, true) {
+        if self.lost {
             return;
         }
+        self.lost = true;
         self.alarm.cancel();
         self.local_claim.lost();
         let cause = state.lose(cause);

@@ -14,11 +14,11 @@ pub(super) struct LeaseSet {
 
 impl LeaseSet {
     /// Returns the earliest trust deadline, or an error if any lease is lost.
-    pub(super) fn trusted_until(&self, of: &LeaseState) -> Result<Moment, Lost> {
-        let earliest = of.own_trusted_until().and_then(|own| {
+    pub(super) fn trusted_until(&self, state: &LeaseState) -> Result<Moment, Lost> {
+        let earliest = state.own_trusted_until().and_then(|own| {
             self.leases.iter().try_fold(own, |until, lease| {
                 // The guard keeps every state alive, so a missing one means it was dropped.
-                let lease = lease.upgrade().ok_or_else(|| of.lost_by(LostCause::Released))?;
+                let lease = lease.upgrade().ok_or_else(|| state.lost_by(LostCause::Released))?;
                 Ok(until.min(lease.own_trusted_until()?))
             })
         });
