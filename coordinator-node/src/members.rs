@@ -100,7 +100,7 @@ struct KeyspaceStatus {
     incarnation: Option<Incarnation>,
     report: KeyspaceReport,
     /// The store identity at the time the driver read its document.
-    verified: Option<MemoryId>,
+    verified_identity: Option<MemoryId>,
     /// Whether any of the keyspace's shards are still running.
     busy: bool,
 }
@@ -175,7 +175,7 @@ impl Membership {
     /// Checks the profile against the bus's payload limit, which may be lower than a store's.
     fn check_fits_bus(&self, profile: &Profile) -> Result<(), BadMetadata> {
         let excess = match self.source() {
-            MemberSource::Bus => bus_membership::excess(self, profile),
+            MemberSource::Bus => bus_membership::excess_bytes(self, profile),
             MemberSource::Store | MemberSource::Nothing => 0,
         };
         let given = handle::metadata_size(&profile.metadata);
@@ -206,7 +206,7 @@ impl Membership {
     }
 
     /// Announces whether this node serves the keyspace.
-    pub(crate) fn serve(&self, keyspace: &Keyspace, serving: bool) {
+    pub(crate) fn set_serving(&self, keyspace: &Keyspace, serving: bool) {
         self.change_profile(|profile| {
             if serving {
                 profile.keyspaces.insert(keyspace.clone());
@@ -233,8 +233,8 @@ impl Membership {
     /// Registers a keyspace. It starts out verified, since its driver hasn't read anything the
     /// store could have lost.
     pub(crate) fn register_keyspace(&self, keyspace: &Keyspace) {
-        let verified = self.state.borrow().store_identity.clone();
-        self.update_requests(|pending| pending.status_of(keyspace).verified = verified);
+        let identity = self.state.borrow().store_identity.clone();
+        self.update_requests(|pending| pending.status_of(keyspace).verified_identity = identity);
     }
 
     /// Sets the keyspace report to include in this incarnation's heartbeats, and requests an early
@@ -255,12 +255,14 @@ impl Membership {
 
     /// Records that the keyspace's driver has read its document under this store identity and
     /// detected no data loss (S12).
-    pub(crate) fn verified(&self, keyspace: &Keyspace, identity: MemoryId) {
-        self.update_requests(|pending| pending.status_of(keyspace).verified = Some(identity));
+    pub(crate) fn mark_verified(&self, keyspace: &Keyspace, identity: MemoryId) {
+        self.update_requests(|pending| {
+            pending.status_of(keyspace).verified_identity = Some(identity);
+        });
     }
 
     /// Records whether any of the keyspace's shards are still running.
-    pub(crate) fn busy(&self, keyspace: &Keyspace, busy: bool) {
+    pub(crate) fn set_busy(&self, keyspace: &Keyspace, busy: bool) {
         self.update_requests(|pending| pending.status_of(keyspace).busy = busy);
     }
 
@@ -360,7 +362,7 @@ impl PendingRequests {
     }
 
     fn all_verified(&self, identity: &MemoryId) -> bool {
-        self.keyspaces.values().all(|status| status.verified.as_ref() == Some(identity))
+        self.keyspaces.values().all(|status| status.verified_identity.as_ref() == Some(identity))
     }
 
     fn all_idle(&self) -> bool {

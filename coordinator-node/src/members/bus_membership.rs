@@ -47,7 +47,7 @@ pub(super) struct BusMembership {
 
 /// Returns the number of bytes by which a heartbeat with this profile exceeds the bus limit, or 0
 /// if it fits.
-pub(super) fn excess(shared: &Membership, profile: &Profile) -> usize {
+pub(super) fn excess_bytes(shared: &Membership, profile: &Profile) -> usize {
     let bus = shared.context.backend.bus.as_ref();
     let Some(limit) = bus.and_then(|bus| bus.capabilities().payload_limit) else {
         return 0;

@@ -43,10 +43,8 @@ pub(super) struct Driver {
     /// When the store last responded. Startup fails if the store then stays unresponsive for a full
     /// trust window.
     last_response_at: Moment,
-    /// The profile version last written to the store, and the store's identity at the time. If the
-    /// store loses recent writes, the profile may revert to an older version.
-    stored_profile: Option<(MemoryId, u64)>,
-    known: Versions,
+    stored_profile: Option<StoredProfile>,
+    known_versions: Versions,
     /// How long after the latest snapshot one of its members could expire.
     expiry_check_delay: Option<Duration>,
     /// The store's new identity after a change. It remains unverified until every keyspace has
@@ -67,6 +65,14 @@ pub(super) struct Driver {
     done: bool,
 }
 
+/// The profile version last written to the store, and the store's identity at the time. If the
+/// store loses recent writes, the profile may revert to an older version.
+#[derive(PartialEq)]
+struct StoredProfile {
+    identity: MemoryId,
+    version: u64,
+}
+
 impl Driver {
     pub(super) fn new(
         shared: Arc<Membership>,
@@ -85,7 +91,7 @@ impl Driver {
             last_confirmed: now,
             last_response_at: now,
             stored_profile: None,
-            known: Versions::default(),
+            known_versions: Versions::default(),
             expiry_check_delay: None,
             unverified_identity: None,
             hint: CallSlot::new(),
@@ -123,7 +129,7 @@ impl Driver {
 
     fn deadline(&self) -> Option<Moment> {
         let listen = self.hint.is_idle().then_some(self.listen_at);
-        let expiry_check = self.expiry_check_at.filter(|_| !self.reading_snapshot);
+        let expiry_check = if self.reading_snapshot { None } else { self.expiry_check_at };
         [self.machine.deadline(), listen, expiry_check].into_iter().flatten().min()
     }
 
@@ -212,7 +218,7 @@ impl Driver {
             }),
             Action::Ended { cause } => self.end_incarnation(cause),
             Action::ReadDocuments(identity) => self.read_documents(identity),
-            Action::Duplicate => self.duplicate(),
+            Action::Duplicate => self.report_duplicate_name(),
             Action::Left => {
                 info!(member = %self.shared.context.member_id, group = %self.shared.context.group, "left");
                 self.done = true;
@@ -230,7 +236,7 @@ impl Driver {
         self.dispatch(Event::LeaveAnswered { request, confirmed });
     }
 
-    fn joined(
+    fn on_join_response(
         &mut self,
         request: u64,
         profile_version: u64,
@@ -240,7 +246,8 @@ impl Driver {
             Ok(Joined::Member { incarnation, memory: identity, snapshot }) => {
                 self.confirm();
                 let expires_in = self.own_expiry(&snapshot, incarnation);
-                self.stored_profile = Some((identity.clone(), profile_version));
+                self.stored_profile =
+                    Some(StoredProfile { identity: identity.clone(), version: profile_version });
                 let answer = JoinAnswer::Member { incarnation, memory: identity, expires_in };
                 (answer, Some(snapshot), None)
             }
@@ -270,7 +277,7 @@ impl Driver {
             Some(error) if self.started.is_none() => self.recovery.failed(error.kind(), error),
             Some(_) => {}
         }
-        self.known = Versions::default();
+        self.known_versions = Versions::default();
         self.dispatch(Event::JoinAnswered { request, answer });
         if let Some(snapshot) = snapshot {
             self.apply_snapshot(snapshot);
@@ -291,7 +298,7 @@ impl Driver {
             return context.timing.ttl();
         };
         match member.state {
-            MemberState::Live { evicted, expires_in } if !evicted => expires_in,
+            MemberState::Live { evicted: false, expires_in } => expires_in,
             // Don't trust the new incarnation. The state machine rejoins once that incarnation has
             // definitely ended.
             MemberState::Live { .. } | MemberState::Due | MemberState::Ended { .. } => {
@@ -306,8 +313,8 @@ impl Driver {
     fn confirm(&mut self) {
         let context = &self.shared.context;
         let now = context.now();
-        let before = std::mem::replace(&mut self.last_confirmed, now);
-        if now.since(before) >= context.timing.ttl() {
+        let previously_confirmed = std::mem::replace(&mut self.last_confirmed, now);
+        if now.since(previously_confirmed) >= context.timing.ttl() {
             self.update_state(|state| state.reconnected_at = Some(now));
         }
     }
@@ -320,12 +327,12 @@ impl Driver {
         answer: Result<HeartbeatOutcome, MembershipError>,
     ) {
         self.record_heartbeat(answer.as_ref().err());
-        let current = self.incarnation() == Some(incarnation);
+        let is_current = self.incarnation() == Some(incarnation);
         let (answer, snapshot, outcome) = match answer {
             Ok(HeartbeatOutcome::Alive { memory: identity, news: snapshot }) => {
                 self.confirm();
                 self.record_identity(&identity);
-                if current && let Some(profile_version) = sent_profile_version {
+                if is_current && let Some(profile_version) = sent_profile_version {
                     self.record_stored_profile(&identity, profile_version);
                 }
                 (BeatAnswer::Alive { memory: identity }, snapshot, "alive")
@@ -336,9 +343,9 @@ impl Driver {
         };
         telemetry::count(telemetry::HEARTBEATS, 1, &[("outcome", outcome)]);
 
-        let alive = matches!(answer, BeatAnswer::Alive { .. });
+        let is_alive = matches!(answer, BeatAnswer::Alive { .. });
         self.dispatch(Event::BeatAnswered { request, answer });
-        if alive && current {
+        if is_alive && is_current {
             self.check_admission();
             if let Some(snapshot) = snapshot {
                 self.apply_snapshot(snapshot);
@@ -362,21 +369,22 @@ impl Driver {
     /// Resets the known versions when the store identity changes, because versions can go backward
     /// after a failover.
     fn record_identity(&mut self, identity: &MemoryId) {
-        let known = self.shared.state.borrow().store_identity.clone();
-        if known.is_some_and(|known| known != *identity) {
-            self.known = Versions::default();
+        let previous = self.shared.state.borrow().store_identity.clone();
+        if previous.is_some_and(|previous| previous != *identity) {
+            self.known_versions = Versions::default();
         }
     }
 
     /// Records the latest profile version stored under this identity. Responses may arrive out of
     /// order.
     fn record_stored_profile(&mut self, identity: &MemoryId, profile_version: u64) {
-        let newer = match &self.stored_profile {
-            Some((known, announced)) => known != identity || *announced < profile_version,
+        let is_newer = match &self.stored_profile {
+            Some(stored) => stored.identity != *identity || stored.version < profile_version,
             None => true,
         };
-        if newer {
-            self.stored_profile = Some((identity.clone(), profile_version));
+        if is_newer {
+            self.stored_profile =
+                Some(StoredProfile { identity: identity.clone(), version: profile_version });
         }
     }
 
@@ -418,7 +426,7 @@ impl Driver {
 
     fn read_documents(&mut self, identity: MemoryId) {
         warn!(member = %self.shared.context.member_id, %identity, "the store identity has changed");
-        self.known = Versions::default();
+        self.known_versions = Versions::default();
         self.unverified_identity = Some(identity.clone());
         self.update_state(|state| state.store_identity = Some(identity));
         // If there are no keyspaces, verification completes immediately.

@@ -24,7 +24,7 @@ impl Roster {
         live.shrink_to_fit();
         let differs = live.len() != self.members.len()
             || live.iter().zip(&self.members).any(|(new, old)| {
-                (&new.id, new.incarnation, &new.profile) != (&old.id, old.incarnation, &old.profile)
+                new.id != old.id || new.incarnation != old.incarnation || new.profile != old.profile
             });
         self.members = live;
         differs

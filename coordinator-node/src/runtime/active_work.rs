@@ -42,7 +42,7 @@ pub(crate) enum WorkKind {
 #[derive(Default)]
 pub(crate) struct ActiveWork {
     entries: Arc<Mutex<BTreeMap<u64, Entry>>>,
-    next: AtomicU64,
+    next_id: AtomicU64,
     ended: Arc<Notify>,
     closed: CancellationToken,
 }
@@ -51,8 +51,14 @@ struct Entry {
     kind: WorkKind,
     name: String,
     drain_timeout: Duration,
-    /// The latest failure and when to stop reporting it.
-    failure: Option<Box<(FailingShard, Option<Moment>)>>,
+    /// The latest failure.
+    failure: Option<Box<ListedFailure>>,
+}
+
+struct ListedFailure {
+    shard: FailingShard,
+    /// When to stop reporting the failure.
+    until: Option<Moment>,
 }
 
 impl ActiveWork {
@@ -64,7 +70,7 @@ impl ActiveWork {
         name: impl Into<String>,
         drain_timeout: Duration,
     ) -> WorkTicket {
-        let id = self.next.fetch_add(1, Ordering::Relaxed);
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         self.entries
             .lock()
             .insert(id, Entry { kind, name: name.into(), drain_timeout, failure: None });
@@ -82,8 +88,8 @@ impl ActiveWork {
             .lock()
             .values()
             .filter_map(|entry| entry.failure.as_deref())
-            .filter(|(_, until)| until.is_none_or(|until| now < until))
-            .map(|(failure, _)| failure.clone())
+            .filter(|failure| failure.until.is_none_or(|until| now < until))
+            .map(|failure| failure.shard.clone())
             .collect()
     }
 
@@ -105,11 +111,11 @@ impl ActiveWork {
     /// that keep acquiring locks could prevent the drain from finishing.
     pub(crate) async fn close_when_drained(&self) {
         for is_last_round in [false, true] {
-            let first_late = self.next.load(Ordering::Relaxed);
+            let first_late_id = self.next_id.load(Ordering::Relaxed);
             self.wait_until(|entries| {
                 let drained = entries
                     .iter()
-                    .all(|(id, entry)| entry.kind == WorkKind::Lock && *id >= first_late);
+                    .all(|(id, entry)| entry.kind == WorkKind::Lock && *id >= first_late_id);
                 if drained && is_last_round {
                     self.closed.cancel();
                 }
@@ -157,7 +163,7 @@ impl WorkTicket {
     /// stays listed until this method is called again.
     pub(crate) fn report(&self, failure: FailingShard, until: Option<Moment>) {
         if let Some(entry) = self.entries.lock().get_mut(&self.id) {
-            entry.failure = Some(Box::new((failure, until)));
+            entry.failure = Some(Box::new(ListedFailure { shard: failure, until }));
         }
     }
 }

@@ -79,8 +79,8 @@ impl Admission {
 
     /// Like [`Self::refusal`], but first checks whether a known mark has been removed.
     pub(crate) async fn lasting_refusal(&self) -> Option<String> {
-        let known = self.refusal()?;
-        Box::pin(self.read()).await.unwrap_or(Some(known))
+        let last_refusal = self.refusal()?;
+        Box::pin(self.read()).await.unwrap_or(Some(last_refusal))
     }
 
     /// Like [`Self::lasting_refusal`], but a claim stays refused once its grant has been released.

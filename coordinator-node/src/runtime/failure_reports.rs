@@ -128,7 +128,8 @@ impl FailureReports {
     /// another member changed the bucket first.
     pub(crate) async fn replace(
         &self,
-        (store, group): (&dyn CheckpointStore, &Group),
+        store: &dyn CheckpointStore,
+        group: &Group,
         member: Instance,
         keep: impl Fn(&FailureReport) -> bool,
         new: &[FailureReport],

@@ -56,15 +56,15 @@ impl Mark {
         let stored = store.peek(group, &KEYSPACE.into(), SHARD).await?.unwrap_or_default();
         let text = stored.position.as_ref().map_or("open", Position::as_str);
         let mut words = text.splitn(4, ' ');
-        let mut word = || words.next().unwrap_or_default();
-        let name = word();
+        let mut next_word = || words.next().unwrap_or_default();
+        let name = next_word();
         let phase = Phase::KNOWN.into_iter().find(|phase| phase.as_str() == name);
         Ok(Self {
             revision: stored.fence,
             phase: phase.unwrap_or(Phase::Unknown),
-            id: word().parse().unwrap_or_default(),
-            copy: word().parse().unwrap_or_default(),
-            location: word().to_owned(),
+            id: next_word().parse().unwrap_or_default(),
+            copy: next_word().parse().unwrap_or_default(),
+            location: next_word().to_owned(),
         })
     }
 

@@ -25,15 +25,23 @@ pub use self::entry::HistoryEntry;
 pub(crate) const KEYSPACE_PREFIX: &str = "coordinator:history:";
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Each ledger's entry kind and size limit in bytes.
-const LEDGERS: [(&str, usize); 3] =
-    [("election", 16 * 1024), ("lock", 16 * 1024), ("shards", MAX_PAGE_BYTES)];
+const LEDGERS: [Ledger; 3] = [
+    Ledger { kind: "election", max_bytes: 16 * 1024 },
+    Ledger { kind: "lock", max_bytes: 16 * 1024 },
+    Ledger { kind: "shards", max_bytes: MAX_PAGE_BYTES },
+];
 const SHARD: ShardId = ShardId::new(0);
 /// Maximum number of unwritten entries per kind. The oldest are dropped first.
 const MAX_QUEUED: usize = 1_024;
 /// Delay before writing, to batch entries and let the handoff finish first.
 const WRITE_DELAY: Duration = Duration::from_millis(250);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy)]
+struct Ledger {
+    kind: &'static str,
+    max_bytes: usize,
+}
 
 /// Buffers history entries and writes them in the background.
 #[derive(Default)]
@@ -45,10 +53,10 @@ pub(crate) struct Recorder {
 impl Recorder {
     /// Queues an entry without blocking. Ignores kinds that have no ledger.
     pub(crate) fn record(&self, entry: &HistoryEntry) {
-        let Some(ledger) = LEDGERS.iter().position(|(kind, _)| *kind == entry.kind) else {
+        let Some(index) = LEDGERS.iter().position(|ledger| ledger.kind == entry.kind) else {
             return;
         };
-        let mut queue = self.queues[ledger].lock();
+        let mut queue = self.queues[index].lock();
         if queue.len() == MAX_QUEUED {
             queue.pop_front();
         }
@@ -72,7 +80,8 @@ impl Recorder {
             match self.flush(store, group, &mut random).await {
                 Ok(()) => recovery.succeeded(),
                 Err(error) if recovery.is_fatal(error.kind()) => {
-                    if !std::mem::replace(&mut has_warned, true) {
+                    if !has_warned {
+                        has_warned = true;
                         warn!(%error, "cannot write history");
                     }
                 }
@@ -117,10 +126,10 @@ impl Recorder {
 async fn append(
     store: &dyn CheckpointStore,
     group: &Group,
-    (kind, max_bytes): (&str, usize),
+    ledger: Ledger,
     new: &BTreeSet<String>,
 ) -> Result<bool, CheckpointError> {
-    let pages = pages(store, group, kind);
+    let pages = pages(store, group, ledger.kind);
     let old = pages.read(SHARD).await?;
     let mut lines: BTreeSet<_> = old.text().split_inclusive('\n').collect();
     lines.extend(new.iter().map(String::as_str));
@@ -130,7 +139,7 @@ async fn append(
         .rev()
         .take_while(|line| {
             bytes += line.len();
-            bytes <= max_bytes
+            bytes <= ledger.max_bytes
         })
         .collect();
     pages.swap(SHARD, &old, text).await
@@ -147,8 +156,8 @@ pub(crate) fn read<'f>(
 ) -> Precompiled<'f, Result<Vec<HistoryEntry>, CheckpointError>> {
     Precompiled::new(async move {
         let mut entries = Vec::new();
-        for (kind, _) in LEDGERS {
-            let page = pages(store, group, kind).read(SHARD).await?;
+        for ledger in LEDGERS {
+            let page = pages(store, group, ledger.kind).read(SHARD).await?;
             entries.extend(page.text().split('\n').filter_map(HistoryEntry::from_line));
         }
         entries.sort();
@@ -162,14 +171,15 @@ pub(crate) fn read<'f>(
 fn explain_grants(entries: &mut [HistoryEntry]) {
     let mut leases: Vec<_> = entries.iter_mut().filter(|entry| entry.shards.is_empty()).collect();
     leases.sort_by_key(|entry| entry.token);
-    let mut ends = BTreeMap::new();
+    let mut end_causes = BTreeMap::new();
     for entry in leases {
         let key = (entry.kind.clone(), entry.name.clone());
         if let Some(holder) = &entry.to {
-            let before = ends.insert(key, format!("{holder} is gone, and recorded no end"));
-            entry.cause = before.unwrap_or_else(|| "it was free".to_owned());
+            let previous_cause =
+                end_causes.insert(key, format!("{holder} is gone, and recorded no end"));
+            entry.cause = previous_cause.unwrap_or_else(|| "it was free".to_owned());
         } else {
-            ends.insert(key, entry.cause.clone());
+            end_causes.insert(key, entry.cause.clone());
         }
     }
 }

@@ -31,16 +31,18 @@ impl Home {
     pub(crate) fn register() -> Self {
         let mut homes = HOMES.write().unwrap_or_else(PoisonError::into_inner);
         homes.retain(|(_, home)| home.strong_count() > 0);
-        let id = Handle::try_current().ok().map(|runtime| runtime.id());
-        let registered =
-            homes.iter().filter(|(home, _)| Some(*home) == id).find_map(|(_, home)| home.upgrade());
-        Self {
-            _registered: registered.unwrap_or_else(|| {
-                let home = Arc::new(());
-                homes.extend(id.map(|id| (id, Arc::downgrade(&home))));
-                home
-            }),
+        let Ok(id) = Handle::try_current().map(|runtime| runtime.id()) else {
+            return Self { _registered: Arc::new(()) };
+        };
+        let existing =
+            homes.iter().filter(|(runtime, _)| *runtime == id).find_map(|(_, home)| home.upgrade());
+        if let Some(home) = existing {
+            return Self { _registered: home };
         }
+
+        let home = Arc::new(());
+        homes.push((id, Arc::downgrade(&home)));
+        Self { _registered: home }
     }
 }
 
@@ -90,7 +92,7 @@ fn enter_helper_if_needed() -> Option<EnterGuard<'static>> {
         let homes = HOMES.read().unwrap_or_else(PoisonError::into_inner);
         let id = current.id();
         // A test's paused clock only advances for its own timers.
-        if homes.iter().any(|(home, _)| *home == id) || is_time_virtual() {
+        if homes.iter().any(|(runtime, _)| *runtime == id) || is_time_virtual() {
             return None;
         }
     }
@@ -117,14 +119,14 @@ fn helper() -> Option<&'static Handle> {
 }
 
 fn start_helper() -> std::io::Result<Handle> {
-    let (send, started) = mpsc::channel();
+    let (sender, started) = mpsc::channel();
     // Build the runtime on its thread, because dropping one in an async context would panic.
     let run = move || match Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
-            drop(send.send(Ok(runtime.handle().clone())));
+            drop(sender.send(Ok(runtime.handle().clone())));
             runtime.block_on(pending::<()>());
         }
-        Err(error) => drop(send.send(Err(error))),
+        Err(error) => drop(sender.send(Err(error))),
     };
     std::thread::Builder::new().name("coordinator-helper".into()).spawn(run)?;
     started.recv().map_err(std::io::Error::other)?

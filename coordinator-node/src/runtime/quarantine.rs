@@ -70,7 +70,7 @@ impl Quarantine {
         let mut is_supported = true;
         loop {
             sleep(POLL_INTERVAL).await;
-            if self.stops_following() {
+            if self.stop_following_if_over() {
                 return;
             }
             if !is_supported {
@@ -89,7 +89,8 @@ impl Quarantine {
         }
     }
 
-    fn stops_following(&self) -> bool {
+    /// Returns `true` if the quarantine is over, in which case the next one needs a new follower.
+    fn stop_following_if_over(&self) -> bool {
         let mut state = self.state.lock();
         state.is_followed = self.clock.now() < state.until;
         !state.is_followed

@@ -26,8 +26,11 @@ const WAIT_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 /// How many campaigns are remembered. Beyond this, every campaign counts as started.
 const MAX_REMEMBERED: usize = 16_384;
 
-/// A campaign's name and TTL.
-type CampaignId = (String, Duration);
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct CampaignId {
+    name: String,
+    ttl: Duration,
+}
 
 /// The cause of an error that comes from an election's voters, so that the log doesn't blame the
 /// store.
@@ -67,38 +70,35 @@ impl Recoveries {
 
     /// Tracks work that is starting.
     pub(crate) fn starting(self: &Arc<Self>, name: impl Into<String>) -> Recovery {
-        self.track(name.into(), false, None)
+        self.track(name.into(), Progress::default())
     }
 
     /// Tracks work that has no startup, because it has no caller to return an error to.
     pub(crate) fn running(self: &Arc<Self>, name: impl Into<String>) -> Recovery {
-        self.track(name.into(), true, None)
+        self.track(name.into(), Progress { has_started: true, ..Progress::default() })
     }
 
     /// Tracks one of an election's campaigns. Only the first is a startup, even if each campaign
     /// uses a new handle.
     pub(crate) fn campaign(self: &Arc<Self>, name: String, ttl: Duration) -> Recovery {
-        let id = (name, ttl);
+        let id = CampaignId { name, ttl };
         let has_started = {
             let started = &self.state.lock().started;
             started.len() >= MAX_REMEMBERED || started.contains(&id)
         };
-        self.track(id.0.clone(), has_started, (!has_started).then_some(id))
+        let name = id.name.clone();
+        let campaign = if has_started { None } else { Some(id) };
+        self.track(name, Progress { has_started, campaign, failing_since: None })
     }
 
-    fn track(
-        self: &Arc<Self>,
-        name: String,
-        has_started: bool,
-        campaign: Option<CampaignId>,
-    ) -> Recovery {
+    fn track(self: &Arc<Self>, name: String, progress: Progress) -> Recovery {
         let mut state = self.state.lock();
         state.next_id += 1;
         Recovery {
-            all: self.clone(),
+            recoveries: self.clone(),
             id: state.next_id,
             name,
-            progress: Mutex::new(Progress { has_started, campaign, failing_since: None }),
+            progress: Mutex::new(progress),
         }
     }
 
@@ -158,12 +158,13 @@ impl Recoveries {
 
 /// Tracks the requests of one piece of work. Dropping it removes its error from the health report.
 pub(crate) struct Recovery {
-    all: Arc<Recoveries>,
+    recoveries: Arc<Recoveries>,
     id: u64,
     name: String,
     progress: Mutex<Progress>,
 }
 
+#[derive(Default)]
 struct Progress {
     has_started: bool,
     /// The campaign to remember once it has started.
@@ -192,9 +193,10 @@ impl Recovery {
         let mut progress = self.progress.lock();
         progress.has_started = true;
         if let Some(campaign) = progress.campaign.take() {
-            self.all.state.lock().started.insert(campaign);
+            self.recoveries.state.lock().started.insert(campaign);
         }
-        if progress.failing_since.take().is_some() && self.all.resolve(self.id) {
+        let was_failing = progress.failing_since.take().is_some();
+        if was_failing && self.recoveries.resolve(self.id) {
             info!(name = %self.name, "the store is accepting requests again");
         }
     }
@@ -208,7 +210,7 @@ impl Recovery {
             // The store is working, and the health report has a field for its quarantine.
             return self.clear();
         }
-        let now = self.all.clock.now();
+        let now = self.recoveries.clock.now();
         let since = *self.progress.lock().failing_since.get_or_insert(now);
         if kind != ErrorKind::Rejected && now.since(since) < OUTAGE_GRACE {
             return;
@@ -219,7 +221,7 @@ impl Recovery {
     /// Records a request that an open transaction has blocked. Unlike an outage, this is reported
     /// immediately.
     pub(crate) fn blocked(&self, error: &(dyn Error + 'static)) {
-        let now = self.all.clock.now();
+        let now = self.recoveries.clock.now();
         self.progress.lock().failing_since.get_or_insert(now);
         self.report(error);
     }
@@ -230,20 +232,20 @@ impl Recovery {
         let is_vote = error.source().is_some_and(<dyn Error>::is::<VoteFailed>);
         let error = excerpt(&with_causes(error)).into_owned();
         let failure = FailedWork { name: name.clone(), error: error.clone() };
-        let is_news = self.all.report(self.id, Reported { failure, cause });
-        match (is_news, is_vote) {
-            (true, true) => warn!(%name, %error, "vote failed; retrying until it succeeds"),
-            (true, false) => {
-                warn!(%name, %error, "store request failed; retrying until it succeeds");
-            }
-            (false, _) => debug!(%name, %error, "request failed again"),
+        let is_news = self.recoveries.report(self.id, Reported { failure, cause });
+        if !is_news {
+            debug!(%name, %error, "request failed again");
+        } else if is_vote {
+            warn!(%name, %error, "vote failed; retrying until it succeeds");
+        } else {
+            warn!(%name, %error, "store request failed; retrying until it succeeds");
         }
     }
 
     /// Forgets the failure, because the work has stopped retrying it.
     pub(crate) fn clear(&self) {
         if self.progress.lock().failing_since.take().is_some() {
-            self.all.resolve(self.id);
+            self.recoveries.resolve(self.id);
         }
     }
 

@@ -77,7 +77,8 @@ impl SendQueue {
 
     /// Sends one batch at a time, so that frames stay in order.
     fn send_next_batch(&mut self) {
-        if !self.is_idle() || (self.waiting.is_empty() && self.sent_waiters.is_empty()) {
+        let is_empty = self.waiting.is_empty() && self.sent_waiters.is_empty();
+        if !self.is_idle() || is_empty {
             return;
         }
         let batch: Vec<_> = self.waiting.drain(..).collect();

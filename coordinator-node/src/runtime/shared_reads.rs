@@ -35,12 +35,12 @@ impl<K: Ord + Clone, T: Clone> SharedReads<K, T> {
     ) -> Result<T, E> {
         let caller = self.join(key);
         let subject = &caller.subject;
-        let earlier = subject.started.load(Ordering::SeqCst);
+        let earlier_reads = subject.started.load(Ordering::SeqCst);
         let Ok(mut latest) = timeout(max_wait, subject.latest.lock()).await else {
             return read.await;
         };
         if let Some((number, value)) = &*latest
-            && *number > earlier
+            && *number > earlier_reads
         {
             return Ok(value.clone());
         }

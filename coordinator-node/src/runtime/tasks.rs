@@ -49,7 +49,7 @@ impl Tasks {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        let (send, done) = oneshot::channel();
+        let (sender, done) = oneshot::channel();
         let cancel = CancellationToken::new();
         let cancelled = cancel.clone();
         let failures = self.failures.clone();
@@ -59,7 +59,7 @@ impl Tasks {
                 Ok(None) => Ended::Cancelled,
                 Err(message) => Ended::Panicked(message),
             };
-            if let Err(Ended::Panicked(message)) = send.send(ended) {
+            if let Err(Ended::Panicked(message)) = sender.send(ended) {
                 let error = format!("panicked: {message}");
                 failures.report("background task", &error, Listed::UntilRestart);
             }

@@ -16,7 +16,7 @@ pub(crate) struct Sender<T>(Arc<Shared<T>>);
 #[derive(Debug)]
 pub(crate) struct Receiver<T> {
     shared: Arc<Shared<T>>,
-    seen: u64,
+    seen_version: u64,
 }
 
 /// The sender was dropped, so the value can no longer change.
@@ -59,7 +59,7 @@ impl<T> Sender<T> {
 
     /// Returns a receiver that has seen the current value.
     pub(crate) fn subscribe(&self) -> Receiver<T> {
-        Receiver { seen: self.0.version.load(Ordering::Acquire), shared: self.0.clone() }
+        Receiver { seen_version: self.0.version.load(Ordering::Acquire), shared: self.0.clone() }
     }
 
     pub(crate) fn borrow(&self) -> Ref<'_, T> {
@@ -68,7 +68,7 @@ impl<T> Sender<T> {
 
     pub(crate) fn send_replace(&self, value: T) -> T {
         let mut former = value;
-        self.send_modify(|kept| std::mem::swap(kept, &mut former));
+        self.send_modify(|current| std::mem::swap(current, &mut former));
         former
     }
 
@@ -84,7 +84,7 @@ impl<T> Sender<T> {
     where
         T: PartialEq,
     {
-        self.send_if_modified(|kept| std::mem::replace(kept, value) != *kept);
+        self.send_if_modified(|current| std::mem::replace(current, value) != *current);
     }
 
     /// Modifies the value in place, waking receivers only if `change` returns `true`.
@@ -117,13 +117,13 @@ impl<T> Receiver<T> {
     pub(crate) fn borrow_and_update(&mut self) -> Ref<'_, T> {
         let value = self.shared.read();
         // Read the version under the lock, so it matches the returned value.
-        self.seen = self.shared.version.load(Ordering::Acquire);
+        self.seen_version = self.shared.version.load(Ordering::Acquire);
         value
     }
 
     /// Marks the current value as unseen.
     pub(crate) fn mark_changed(&mut self) {
-        self.seen = self.seen.wrapping_sub(1);
+        self.seen_version = self.seen_version.wrapping_sub(1);
     }
 
     /// Waits for an unseen value and marks it as seen. Cancel safe.
@@ -132,8 +132,8 @@ impl<T> Receiver<T> {
             // Register before reading the version, so a concurrent change isn't missed.
             let changed = self.shared.changed.notified();
             let version = self.shared.version.load(Ordering::Acquire);
-            if version != self.seen {
-                self.seen = version;
+            if version != self.seen_version {
+                self.seen_version = version;
                 return Ok(());
             }
             if self.shared.closed.load(Ordering::Acquire) {
@@ -143,18 +143,18 @@ impl<T> Receiver<T> {
         }
     }
 
-    /// Waits until the value satisfies `wanted`, checking the current value first. Cancel safe.
+    /// Waits until the value satisfies `predicate`, checking the current value first. Cancel safe.
     pub(crate) async fn wait_for(
         &mut self,
-        mut wanted: impl FnMut(&T) -> bool,
+        mut predicate: impl FnMut(&T) -> bool,
     ) -> Result<Ref<'_, T>, Closed> {
         loop {
-            let as_wanted = {
+            let is_satisfied = {
                 let value = self.shared.read();
-                self.seen = self.shared.version.load(Ordering::Acquire);
-                wanted(&value)
+                self.seen_version = self.shared.version.load(Ordering::Acquire);
+                predicate(&value)
             };
-            if as_wanted {
+            if is_satisfied {
                 return Ok(self.shared.read());
             }
             self.changed().await?;
@@ -164,7 +164,7 @@ impl<T> Receiver<T> {
 
 impl<T> Clone for Receiver<T> {
     fn clone(&self) -> Self {
-        Self { shared: self.shared.clone(), seen: self.seen }
+        Self { shared: self.shared.clone(), seen_version: self.seen_version }
     }
 }
 

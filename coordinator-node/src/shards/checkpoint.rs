@@ -29,6 +29,8 @@ use crate::telemetry;
 
 /// How long a fencing statement can take before it is reported.
 const SLOW_FENCE: Duration = Duration::from_secs(3);
+/// How much of an unparsable position its error quotes.
+const MAX_QUOTED_CHARS: usize = 120;
 
 impl OwnedShard {
     /// Returns the shard's last saved position, or `None` if there isn't one.
@@ -54,7 +56,7 @@ impl OwnedShard {
         position.as_str().parse::<P>().map(Some).map_err(|error| SaveError::Malformed {
             keyspace: self.lease.checkpoint_keyspace.clone(),
             shard: self.lease.checkpoint_shard,
-            found: position.as_str().chars().take(120).collect(),
+            found: position.as_str().chars().take(MAX_QUOTED_CHARS).collect(),
             source: error.into(),
         })
     }
@@ -222,7 +224,7 @@ where
     let context = &lease.served.context;
     let mut backoff = Backoff::new(Duration::from_millis(20), context.timing.max_retry_delay());
     let mut random = context.fork_random();
-    let mut last: Option<CheckpointError> = None;
+    let mut last_error: Option<CheckpointError> = None;
     // An open transaction can block the request indefinitely, so list it in the health report (F3).
     let mut recovery = None;
     let mut on_blocked = |error: Blocked| {
@@ -249,23 +251,23 @@ where
             Ok(Err(_)) => {
                 CheckpointError::indeterminate(operation, &lease.served.keyspace, "timed out")
             }
-            Err(lost) => return Err(retry_error(lease, last, lost)),
+            Err(lost) => return Err(retry_error(lease, last_error, lost)),
         };
         if error.kind() == ErrorKind::Rejected {
             return Err(rejected(lease, error.into()));
         }
         debug!(keyspace = %lease.served.keyspace, shard = %lease.shard, operation, error = %error, "checkpoint request failed");
-        last = Some(error);
+        last_error = Some(error);
         let delay = sleep(backoff.next(&mut random));
         if let Err(lost) = lease.state.run(delay).await {
-            return Err(retry_error(lease, last, lost));
+            return Err(retry_error(lease, last_error, lost));
         }
     }
 }
 
 /// Returns the last store error if the lease expired while retrying, and `Lost` otherwise.
-fn retry_error(lease: &ShardLease, last: Option<CheckpointError>, lost: Lost) -> SaveError {
-    match last {
+fn retry_error(lease: &ShardLease, last_error: Option<CheckpointError>, lost: Lost) -> SaveError {
+    match last_error {
         Some(error) if lost.cause == LostCause::Expired => SaveError::Unavailable {
             keyspace: lease.checkpoint_keyspace.clone(),
             shard: lease.checkpoint_shard,

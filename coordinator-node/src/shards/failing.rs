@@ -41,6 +41,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(30);
 /// Limits on what one member publishes, because every failing member reads all of it.
 const MAX_ERRORS: usize = 8;
 const MAX_NAME_BYTES: usize = 2_048;
+/// The approximate size of a stored name's separators, marker and failure count.
+const NAME_OVERHEAD_BYTES: usize = 4;
 const OTHER_ERRORS: &str = "other errors; see the member's log";
 
 /// A problem with a member as a whole. While it is set, it is listed in the member's health and
@@ -81,9 +83,15 @@ pub(crate) struct FailingWork {
 struct State {
     /// The key `None` stands for the item source.
     failures: BTreeMap<Option<Work>, Failure>,
-    /// The other members' reports for the keyspace, and when they were read.
-    others: Option<(Vec<FailureReport>, Moment)>,
+    peer_reports: Option<PeerReports>,
     is_publishing: bool,
+}
+
+/// The other members' reports for the keyspace.
+struct PeerReports {
+    reports: Vec<FailureReport>,
+    /// When the read began.
+    read_at: Moment,
 }
 
 struct Failure {
@@ -192,34 +200,36 @@ impl FailingWork {
     pub(crate) fn should_move(&self, work: &Work) -> bool {
         let members = self.membership.live();
         let state = self.state.lock();
-        let (Some(failure), Some((reports, read_at))) =
-            (state.failures.get(&Some(work.clone())), &state.others)
-        else {
+        let Some(failure) = state.failures.get(&Some(work.clone())) else {
+            return false;
+        };
+        let Some(PeerReports { reports, read_at }) = &state.peer_reports else {
             return false;
         };
 
         let mut totals = BTreeMap::<Instance, usize>::new();
-        let mut tried = Vec::new();
+        let mut tried_members = Vec::new();
         for report in reports {
             let total = totals.entry(report.instance).or_default();
             *total = total.saturating_add(report.total);
             if report.work.iter().any(|(listed, _)| listed == work) {
-                tried.push(report.instance);
+                tried_members.push(report.instance);
             }
         }
 
         // If a shared dependency is down, moving work would only pile it onto one member.
-        let tolerated = (state.failures.len() / 2).max(1);
+        let tolerated_failures = (state.failures.len() / 2).max(1);
         let has_candidate = members.iter().any(|member| {
-            let is_untried =
-                member.instance != self.context.instance && !tried.contains(&member.instance);
+            let is_untried = member.instance != self.context.instance
+                && !tried_members.contains(&member.instance);
             let accepts_work =
                 member.profile.weight > 0 && member.profile.keyspaces.contains(&self.keyspace);
-            let is_healthy = totals.get(&member.instance).is_none_or(|total| *total <= tolerated);
+            let is_healthy =
+                totals.get(&member.instance).is_none_or(|total| *total <= tolerated_failures);
             is_untried && accepts_work && is_healthy
         });
         has_candidate
-            && tried.len() < MAX_MEMBERS_TRIED
+            && tried_members.len() < MAX_MEMBERS_TRIED
             && failure.count >= MIN_FAILURES
             && self.context.now() >= failure.since + MIN_FAILING_TIME
             && *read_at >= failure.since + REPORT_DELAY
@@ -248,8 +258,9 @@ impl FailingWork {
         };
         state.failures.insert(work, failure);
         if let Some(store) = self.context.backend.checkpoints.clone()
-            && !std::mem::replace(&mut state.is_publishing, true)
+            && !state.is_publishing
         {
+            state.is_publishing = true;
             drop(state);
             self.context.spawn_until_stopped(self.clone().keep_publishing(store));
         }
@@ -258,17 +269,17 @@ impl FailingWork {
     /// Makes no requests while nothing is failing, and fewer the longer an outage lasts.
     async fn keep_publishing(self: Arc<Self>, store: Arc<dyn CheckpointStore>) {
         let mut extra_delay = Duration::ZERO;
-        let mut conflicts = Backoff::new(MIN_INTERVAL, MAX_INTERVAL);
+        let mut conflict_backoff = Backoff::new(MIN_INTERVAL, MAX_INTERVAL);
         loop {
             let reports = self.reports();
             let outcome = call_within(CALL_TIMEOUT, self.publish(&*store, &reports)).await;
             if matches!(outcome, Ok(Ok(false))) {
                 // Work that fails together is published on the same schedule. Without jitter, the
                 // same writer could lose every time.
-                sleep(conflicts.next(&mut self.context.fork_random())).await;
+                sleep(conflict_backoff.next(&mut self.context.fork_random())).await;
                 continue;
             }
-            conflicts.reset();
+            conflict_backoff.reset();
             if !matches!(outcome, Ok(Ok(true))) {
                 debug!(keyspace = %self.keyspace, ?outcome, "cannot publish failures; retrying");
             } else if reports.is_empty() {
@@ -284,23 +295,25 @@ impl FailingWork {
         }
     }
 
+    /// Replaces this member's stored reports. Returns `false` on a write conflict.
     async fn publish(
         &self,
         store: &dyn CheckpointStore,
         reports: &[FailureReport],
     ) -> Result<bool, CheckpointError> {
         let context = &self.context;
-        let asked_at = context.now();
+        let read_at = context.now();
         let stored = FailureReports::read(store, &context.group).await?;
         let members = self.membership.live();
         let keep = |report: &FailureReport| {
-            members.iter().any(|member| member.instance == report.instance)
-                && (report.instance, &report.keyspace) != (context.instance, &self.keyspace)
+            let is_live = members.iter().any(|member| member.instance == report.instance);
+            let is_ours = report.instance == context.instance && report.keyspace == self.keyspace;
+            is_live && !is_ours
         };
-        let mut others = stored.all();
-        others.retain(|report| report.keyspace == self.keyspace && keep(report));
-        self.state.lock().others = Some((others, asked_at));
-        stored.replace((store, &context.group), context.instance, keep, reports).await
+        let mut peer_reports = stored.all();
+        peer_reports.retain(|report| report.keyspace == self.keyspace && keep(report));
+        self.state.lock().peer_reports = Some(PeerReports { reports: peer_reports, read_at });
+        stored.replace(store, &context.group, context.instance, keep, reports).await
     }
 
     /// Forgets old failures, and groups the rest by error.
@@ -326,7 +339,7 @@ impl FailingWork {
             report.at = report.at.max(failure.unix_millis);
             if let Some(work) = work {
                 report.total += 1;
-                bytes += work.to_string().len() + 4;
+                bytes += work.to_string().len() + NAME_OVERHEAD_BYTES;
                 if bytes <= MAX_NAME_BYTES {
                     report.work.push((work.clone(), failure.count));
                 }

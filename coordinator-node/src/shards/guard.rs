@@ -86,7 +86,7 @@ pub struct DenseShard {
     _panic_reporter: Option<PanicReporter>,
 }
 
-/// Abstracts over the two kinds of shard guard.
+/// Abstracts over the guards for shards and items.
 pub(super) trait Guard: Send + 'static {
     /// Whether the planner can give this work to another member.
     const CAN_MOVE: bool = true;
@@ -163,10 +163,9 @@ impl OwnedShard {
         let served = &lease.served;
         let state = lease.state.clone();
         let name = served.work_name(lease.shard, None);
-        Self {
-            _panic_reporter: Some(served.context.failures.on_panic(name, Listed::Briefly)),
-            ..Self::of(lease, state).0
-        }
+        let panic_reporter = served.context.failures.on_panic(name, Listed::Briefly);
+        let (guard, _) = Self::of(lease, state);
+        Self { _panic_reporter: Some(panic_reporter), ..guard }
     }
 
     /// Returns the zero-based shard ID.

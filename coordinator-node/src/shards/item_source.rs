@@ -48,7 +48,10 @@ enum Kind {
     Local(Arc<Fetch>),
     /// Like `Polled`, but items that have the same key are versions of one another.
     #[cfg_attr(not(feature = "schedule"), expect(dead_code, reason = "for schedule sets"))]
-    Keyed(Arc<dyn Fn() -> Arc<Fetch> + Send + Sync>, ItemKey),
+    Keyed {
+        open: Arc<dyn Fn() -> Arc<Fetch> + Send + Sync>,
+        key: ItemKey,
+    },
 }
 
 pub(crate) type ItemKey = fn(&str) -> &str;
@@ -109,7 +112,7 @@ impl ItemSource {
         open: impl Fn() -> Arc<Fetch> + Send + Sync + 'static,
         key: ItemKey,
     ) -> Self {
-        Self(Kind::Keyed(Arc::new(open), key))
+        Self(Kind::Keyed { open: Arc::new(open), key })
     }
 }
 
@@ -139,19 +142,22 @@ impl SourceConfig {
             return Err("refresh_timeout must be greater than zero".into());
         }
         match &self.source.0 {
-            Kind::Fixed(names) => validate(names).1.map_or(Ok(()), Err),
-            Kind::Watched(_) | Kind::Polled(_) | Kind::Local(_) | Kind::Keyed(..) => Ok(()),
+            Kind::Fixed(names) => {
+                let (_, problem) = validate(names);
+                problem.map_or(Ok(()), Err)
+            }
+            Kind::Watched(_) | Kind::Polled(_) | Kind::Local(_) | Kind::Keyed { .. } => Ok(()),
         }
     }
 
     /// Returns whether the source can be read without any effect outside this process.
     pub(crate) fn is_local(&self) -> bool {
-        !matches!(self.source.0, Kind::Polled(_) | Kind::Keyed(..))
+        !matches!(self.source.0, Kind::Polled(_) | Kind::Keyed { .. })
     }
 
     pub(crate) fn key(&self) -> Option<ItemKey> {
         match self.source.0 {
-            Kind::Keyed(_, key) => Some(key),
+            Kind::Keyed { key, .. } => Some(key),
             _ => None,
         }
     }
@@ -162,7 +168,7 @@ impl SourceConfig {
             Kind::Fixed(names) => validate(names),
             Kind::Watched(names) => validate(&names.borrow()),
             Kind::Local(fetch) => validate(&fetch().await?),
-            Kind::Polled(_) | Kind::Keyed(..) => return Ok(None),
+            Kind::Polled(_) | Kind::Keyed { .. } => return Ok(None),
         };
         Ok(problem.is_none().then_some(list))
     }
@@ -212,19 +218,22 @@ impl ItemFeed {
 
     /// Reports how many of the latest list's items the store has no room for.
     pub(crate) fn report_skipped(&mut self, count: usize) {
-        match (std::mem::replace(&mut self.skipped, count), count) {
-            (before, _) if before == count => {}
-            (_, 0) => self.context.failures.restarted(&self.name),
-            (before, _) => {
-                let error = format!(
-                    "the store has no room for {count} of the items, so they aren't running; use \
-                     shorter names or several sets"
-                );
-                self.context.failures.list(&self.name, &error, Listed::UntilRestart);
-                if before == 0 {
-                    warn!(name = %self.name, %error, "item set is full");
-                }
-            }
+        let previous_count = std::mem::replace(&mut self.skipped, count);
+        if count == previous_count {
+            return;
+        }
+        if count == 0 {
+            self.context.failures.restarted(&self.name);
+            return;
+        }
+
+        let error = format!(
+            "the store has no room for {count} of the items, so they aren't running; use \
+             shorter names or several sets"
+        );
+        self.context.failures.list(&self.name, &error, Listed::UntilRestart);
+        if previous_count == 0 {
+            warn!(name = %self.name, %error, "item set is full");
         }
     }
 }
@@ -257,7 +266,7 @@ impl Reader {
                 }
             },
             Kind::Polled(fetch) | Kind::Local(fetch) => return self.poll(&*fetch).await,
-            Kind::Keyed(open, _) => return self.poll(&*open()).await,
+            Kind::Keyed { open, .. } => return self.poll(&*open()).await,
         }
         // The list is final. Keep the feed open, because closing it makes the planner resign.
         pending::<()>().await;
@@ -267,7 +276,7 @@ impl Reader {
     async fn poll(&mut self, fetch: &Fetch) {
         let ttl = self.context.timing.ttl();
         // Each term must last long enough to evict a member that never acks (S4).
-        let patience = self.config.drain_timeout.saturating_add(ttl * 2);
+        let max_failing_time = self.config.drain_timeout.saturating_add(ttl * 2);
         let mut failing_since = None;
         loop {
             let started_at = self.context.now();
@@ -284,7 +293,7 @@ impl Reader {
                     self.failing.report_source(&error);
                     self.report(error);
                     let since = *failing_since.get_or_insert(started_at);
-                    if self.context.now().since(since) >= patience {
+                    if self.context.now().since(since) >= max_failing_time {
                         return;
                     }
                     sleep(self.config.refresh_every.min(ttl)).await;

@@ -69,7 +69,8 @@ impl ListCheck {
                 }
                 Some(repeated) if difference == previous => {
                     let problem = repeated.describe();
-                    if !std::mem::replace(&mut has_warned, true) {
+                    if !has_warned {
+                        has_warned = true;
                         warn!(keyspace = %set, "{problem}");
                     }
                     self.failing.report_source(&problem);

@@ -26,10 +26,10 @@ pub(crate) fn serve(
     membership: &Arc<Membership>,
     config: PlannerConfig,
     strategy: Arc<dyn Strategy>,
-    list: Option<Arc<ListCheck>>,
+    list_check: Option<Arc<ListCheck>>,
 ) -> Option<DropGuard> {
     let end = CancellationToken::new();
-    let driver = Driver::new(context, membership, config, strategy, list, end.clone())?;
+    let driver = Driver::new(context, membership, config, strategy, list_check, end.clone())?;
     // The task exits when the guard is dropped, or when the node drains or stops.
     drop(context.tasks.spawn(driver.run()));
     Some(end.drop_guard())

@@ -14,6 +14,9 @@ use crate::runtime::context::Context;
 use crate::runtime::portable::{sleep, timeout};
 use crate::runtime::watch;
 
+/// How long to wait before listening again after a read that found no change, to avoid spinning.
+const IDLE_HINT_DELAY: Duration = Duration::from_millis(100);
+
 /// Looks up which member owns a key. Cheap to clone. Any node can use a router, even if it doesn't
 /// serve the keyspace. In an item set, the key is the item's name.
 ///
@@ -90,7 +93,7 @@ impl Router {
 
 impl std::fmt::Debug for Router {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let epoch = self.document.borrow().as_ref().map(|known| known.document.epoch);
+        let epoch = self.document.borrow().as_ref().map(|routes| routes.document.epoch);
         f.debug_struct("Router")
             .field("keyspace", &self.keyspace)
             .field("epoch", &epoch)
@@ -131,23 +134,26 @@ async fn follow_assignment(
         // Keep the sender alive, so `changed` waits until shutdown.
         return std::future::pending().await;
     };
-    let pace = context.timing.renew_every();
+    let poll_interval = context.timing.renew_every();
     let mut backoff = context.retry_backoff();
     let recovery = context.recoveries.running(format!("router/{keyspace}"));
     let mut random = context.fork_random();
-    let mut known: Option<Epoch> = None;
-    let mut first = true;
+    let mut known_epoch: Option<Epoch> = None;
+    let mut is_first_read = true;
     loop {
         let loaded = context.load_document(&**store, &keyspace, context.now());
-        let mut delay = pace;
-        let mut listening = true;
+        let mut delay = poll_interval;
+        let mut listen_delay = Duration::ZERO;
         match loaded.await {
             Ok(stored) => {
                 backoff.reset();
                 recovery.succeeded();
                 let epoch = stored.as_ref().map(|stored| stored.epoch);
-                listening = std::mem::take(&mut first) || epoch != known;
-                if let Some(stored) = stored.filter(|stored| Some(stored.epoch) != known) {
+                if !is_first_read && epoch == known_epoch {
+                    listen_delay = IDLE_HINT_DELAY;
+                }
+                is_first_read = false;
+                if let Some(stored) = stored.filter(|stored| Some(stored.epoch) != known_epoch) {
                     match Document::decode(stored.epoch, &stored.document) {
                         Ok(document) => {
                             documents.send_replace(Some(Arc::new(Routes::new(document))));
@@ -157,7 +163,7 @@ async fn follow_assignment(
                         }
                     }
                 }
-                known = epoch;
+                known_epoch = epoch;
             }
             Err(error) => {
                 debug!(%keyspace, error = %error, "failed to read the assignment");
@@ -165,11 +171,10 @@ async fn follow_assignment(
                 delay = backoff.next(&mut random);
             }
         }
-        // If nothing changed, wait before listening again to avoid spinning.
-        let rest = if listening { Duration::ZERO } else { Duration::from_millis(100) };
         let hint = async {
-            sleep(rest).await;
-            backend_call::hint_or_never(store.changed(&context.group, &keyspace, known)).await;
+            sleep(listen_delay).await;
+            backend_call::hint_or_never(store.changed(&context.group, &keyspace, known_epoch))
+                .await;
         };
         drop(timeout(delay, hint).await);
     }

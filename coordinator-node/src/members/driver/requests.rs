@@ -4,7 +4,7 @@ use std::future::Future;
 
 use coordinator_core::{Heartbeat, Incarnation, Join, MembershipError, Moment};
 
-use super::Driver;
+use super::{Driver, StoredProfile};
 use crate::runtime::logins::Request;
 
 /// A callback that passes a response to its handler on the driver.
@@ -35,7 +35,7 @@ impl Driver {
             }
         };
         self.request(now, "join", call, move |driver, response| {
-            driver.joined(request, profile_version, response);
+            driver.on_join_response(request, profile_version, response);
         });
     }
 
@@ -54,14 +54,15 @@ impl Driver {
             beat,
             context.timing.ttl(),
         );
-        heartbeat.known = self.known;
+        heartbeat.known = self.known_versions;
         let identity = self.shared.state.borrow().store_identity.clone();
         let sent_profile_version = {
             let pending = self.shared.pending.lock();
             heartbeat.wants_reports = pending.planners > 0;
             heartbeat.report = pending.report_of(incarnation);
-            let wanted = identity.map(|identity| (identity, pending.profile_version));
-            let is_new = wanted != self.stored_profile;
+            let current_profile = identity
+                .map(|identity| StoredProfile { identity, version: pending.profile_version });
+            let is_new = current_profile != self.stored_profile;
             heartbeat.profile = is_new.then(|| pending.profile.clone());
             is_new.then_some(pending.profile_version)
         };
@@ -89,7 +90,7 @@ impl Driver {
         let store = self.store.clone();
         let now = self.shared.context.now();
         let read = async move { store.snapshot(&group).await };
-        self.request(now, "read", read, Self::snapshot_read);
+        self.request(now, "read", read, Self::on_snapshot_response);
     }
 
     /// Reads the group's mark unless this incarnation already has, and leaves a closed group (Z2).

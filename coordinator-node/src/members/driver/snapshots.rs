@@ -16,8 +16,11 @@ use crate::runtime::backend_call;
 /// shards. Any missed change arrives with the next heartbeat.
 const UNDELAYED_MEMBERS: u32 = 30;
 
+/// How many times the delay before listening again doubles while hints yield nothing.
+const MAX_HINT_DOUBLINGS: u32 = 9;
+
 impl Driver {
-    pub(super) fn snapshot_read(&mut self, answer: Result<Snapshot, MembershipError>) {
+    pub(super) fn on_snapshot_response(&mut self, answer: Result<Snapshot, MembershipError>) {
         self.reading_snapshot = false;
         match answer {
             Ok(snapshot) => self.apply_snapshot(snapshot),
@@ -32,7 +35,7 @@ impl Driver {
     /// Applies a snapshot, unless it is older than the current one.
     pub(super) fn apply_snapshot(&mut self, snapshot: Snapshot) {
         let now = self.shared.context.now();
-        if snapshot.versions < self.known {
+        if snapshot.versions < self.known_versions {
             // Either responses were reordered or the store lost data. The next join or heartbeat
             // will reveal data loss. Until then, poll at the heartbeat interval.
             self.expiry_check_at =
@@ -40,8 +43,8 @@ impl Driver {
             return;
         }
 
-        let is_new = snapshot.versions != self.known;
-        self.known = snapshot.versions;
+        let is_new = snapshot.versions != self.known_versions;
+        self.known_versions = snapshot.versions;
         self.check_own_profile(&snapshot);
 
         // Wait at least 10% of the TTL in case the clocks differ, and stagger the checks across
@@ -52,8 +55,8 @@ impl Driver {
             self.expiry_check_delay.map(|delay| (now + delay).max(soonest) + self.hint_delay);
 
         let member_id = &self.shared.context.member_id;
-        let before = snapshot.live().filter(|member| member.id < *member_id).count();
-        let rank = u32::try_from(before).unwrap_or(u32::MAX);
+        let lower_ids = snapshot.live().filter(|member| member.id < *member_id).count();
+        let rank = u32::try_from(lower_ids).unwrap_or(u32::MAX);
         let live = self.shared.publish_members(snapshot);
         self.plan_expiry_check();
         if !is_new {
@@ -84,12 +87,9 @@ impl Driver {
         let context = &self.shared.context;
         let record = self.incarnation().and_then(|own| snapshot.get(&context.member_id, own));
         let pending = self.shared.pending.lock();
-        if record.is_some_and(|record| record.profile != pending.profile)
-            && self
-                .stored_profile
-                .as_ref()
-                .is_some_and(|(_, version)| *version == pending.profile_version)
-        {
+        let is_stale = record.is_some_and(|record| record.profile != pending.profile);
+        let stored_version = self.stored_profile.as_ref().map(|stored| stored.version);
+        if is_stale && stored_version == Some(pending.profile_version) {
             self.stored_profile = None;
         }
     }
@@ -108,10 +108,11 @@ impl Driver {
     pub(super) fn listen(&mut self) {
         let context = self.shared.context.clone();
         let store = self.store.clone();
-        let known = self.known;
+        let known_versions = self.known_versions;
         let hint_delay = self.hint_delay;
         self.hint.start(async move {
-            let may_have_changed = backend_call::hint(store.changed(&context.group, known)).await;
+            let may_have_changed =
+                backend_call::hint(store.changed(&context.group, known_versions)).await;
             if !hint_delay.is_zero() {
                 let ask_at = context.now() + hint_delay;
                 context.clock.sleep_until(Some(ask_at)).await;
@@ -123,8 +124,8 @@ impl Driver {
     /// Queries the store after a hint, and backs off if hints keep yielding nothing relevant.
     /// Regular heartbeats pick up changes too, just more slowly.
     pub(super) fn on_hint(&mut self, may_have_changed: bool) {
-        let delay =
-            self.shared.context.timing.clock_check_interval() * 2_u32.pow(self.idle_hints.min(9));
+        let doublings = self.idle_hints.min(MAX_HINT_DOUBLINGS);
+        let delay = self.shared.context.timing.clock_check_interval() * 2_u32.pow(doublings);
         self.listen_at = self.shared.context.now() + delay;
         self.idle_hints += 1;
         if may_have_changed {

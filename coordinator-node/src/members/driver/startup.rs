@@ -33,7 +33,7 @@ impl Driver {
         }
     }
 
-    pub(super) fn duplicate(&mut self) {
+    pub(super) fn report_duplicate_name(&mut self) {
         let context = &self.shared.context;
         warn!(member = %context.member_id, "another running process has this member name; give each a unique name");
         // The identity is unknown until the first join succeeds.
@@ -49,8 +49,8 @@ impl Driver {
         let context = &self.shared.context;
         let group = context.group.clone();
         let waited = context.now().since(self.began);
-        let patience = context.timing.window().min(MAX_TTL);
-        let silent = context.now().since(self.last_response_at) >= patience;
+        let timeout = context.timing.window().min(MAX_TTL);
+        let has_timed_out = context.now().since(self.last_response_at) >= timeout;
         match error {
             Some(error @ MembershipError::Rejected { .. }) => {
                 self.fail_start(StartError::Rejected {
@@ -59,7 +59,7 @@ impl Driver {
                     source: error.into(),
                 });
             }
-            Some(error) if silent => {
+            Some(error) if has_timed_out => {
                 self.fail_start(StartError::Unavailable { group, waited, source: error.into() });
             }
             // Wait for the next request to fail, so we have an error to report.

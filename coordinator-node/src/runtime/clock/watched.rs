@@ -105,20 +105,24 @@ impl WatchedClock {
     /// Checks the clock for jumps for as long as the future is polled. Logs a warning if the whole
     /// runtime was blocked.
     pub(crate) async fn check_for_jumps(&self) {
-        let mut last = (self.now(), Instant::now());
-        let mut unskipped = 0..UNSKIPPED_CHECKS;
+        let mut last_now = self.now();
+        let mut last_timer_now = Instant::now();
+        let mut unskipped_checks_left = UNSKIPPED_CHECKS;
         loop {
             let delay = Duration::from_nanos(self.check_interval.load(Ordering::Acquire));
-            let change = match unskipped.next() {
-                Some(_) => None,
-                None => self.clock.__next_change(),
+            let change = if unskipped_checks_left > 0 {
+                unskipped_checks_left -= 1;
+                None
+            } else {
+                self.clock.__next_change()
             };
             let late = tokio::select! {
                 biased;
                 late = next_poll(delay, change) => late,
                 () = self.interval_changed.notified() => Duration::ZERO,
             };
-            let (now, timers) = (self.now(), Instant::now());
+            let now = self.now();
+            let timer_now = Instant::now();
             if late >= delay.saturating_mul(BLOCKED_INTERVALS) {
                 warn!(
                     stalled_for = ?late,
@@ -127,16 +131,16 @@ impl WatchedClock {
                 );
             }
 
-            let (last_now, last_timers) = last;
             let passed = now.since(last_now);
-            let slept = timers.duration_since(last_timers);
+            let slept = timer_now.duration_since(last_timer_now);
             if passed > slept + SLACK {
                 self.jumped.notify_waiters();
             } else if passed >= slept {
                 // Keep the old reading so that small jumps accumulate.
                 continue;
             }
-            last = (now, timers);
+            last_now = now;
+            last_timer_now = timer_now;
         }
     }
 }

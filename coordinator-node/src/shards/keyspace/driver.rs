@@ -67,7 +67,7 @@ pub(super) struct Driver {
     /// Keeps this node's planner running while it serves the keyspace.
     planning: Option<DropGuard>,
     /// Set for an item set.
-    list: Option<Arc<ListCheck>>,
+    list_check: Option<Arc<ListCheck>>,
     runs: BTreeMap<GrantId, Run>,
     stalls_checked_at: Moment,
     backlog: Backlog,
@@ -120,7 +120,7 @@ impl Driver {
             store_identity: None,
             serving: None,
             planning: None,
-            list: None,
+            list_check: None,
             runs: BTreeMap::new(),
             stalls_checked_at: now,
             backlog: Backlog::new(now),
@@ -165,7 +165,7 @@ impl Driver {
                     self.shutdown = Shutdown::ReleaseShards;
                 }
                 () = self.served.commands_added.notified() => self.handle_commands(),
-                (under, response) = self.reading.response() => self.read(under, response),
+                (identity, response) = self.reading.response() => self.on_read(identity, response),
                 may_have_changed = self.hint.response() => self.on_hint(may_have_changed),
                 () = self.backlog.leases_dropped(&self.served) => self.collect_dropped_leases(),
                 () = yield_now(), if !self.backlog.is_empty() => {
@@ -223,7 +223,7 @@ impl Driver {
                     membership.report(keyspace, incarnation, report);
                 }
             }
-            Action::Verified(identity) => membership.verified(keyspace, identity),
+            Action::Verified(identity) => membership.mark_verified(keyspace, identity),
             Action::LeaveAndRejoin => {
                 warn!(%keyspace, "the store lost an assignment that this node was using; rejoining the group");
                 membership.rejoin();
@@ -240,8 +240,9 @@ impl Driver {
                 if self.incarnation == Some(incarnation) =>
             {
                 self.dispatch(Event::Trusted(until));
-                let tenure = self.tenure.as_ref();
-                if tenure.is_some_and(|tenure| tenure.window.extend(until).is_err()) {
+                if let Some(tenure) = &self.tenure
+                    && tenure.window.extend(until).is_err()
+                {
                     // This driver saw the renewal too late, and expiry is permanent.
                     self.dispatch(Event::MembershipLost(LostCause::Expired));
                 }
@@ -267,7 +268,7 @@ impl Driver {
                 if let Some(identity) = self.store_identity.clone() {
                     // A new incarnation hasn't acted on any document, so there is nothing to
                     // verify.
-                    self.served.membership.verified(&self.served.keyspace, identity);
+                    self.served.membership.mark_verified(&self.served.keyspace, identity);
                 }
                 self.join(incarnation, until);
             }
@@ -328,12 +329,12 @@ impl Driver {
         } else {
             info!(keyspace = %self.served.keyspace, layout = %request.layout, "serving");
         }
-        self.list = request
+        self.list_check = request
             .config
             .items
             .clone()
             .map(|source| ListCheck::new(source, self.served.failing.clone()));
-        self.planning = self.plan(&request);
+        self.planning = self.start_planner(&request);
         self.serving = Some(request);
         self.served.state.send_modify(|state| {
             state.serving = true;
@@ -345,21 +346,27 @@ impl Driver {
         self.dispatch(Event::Serve(config));
     }
 
-    fn plan(&self, request: &ServeRequest) -> Option<DropGuard> {
+    fn start_planner(&self, request: &ServeRequest) -> Option<DropGuard> {
         let context = &self.served.context;
         let keyspace = self.served.keyspace.clone();
-        let served = &request.config;
-        let mut config = PlannerConfig::new(keyspace, request.layout, served.routing);
+        let settings = &request.config;
+        let mut config = PlannerConfig::new(keyspace, request.layout, settings.routing);
         config.handoff = request.handoff();
-        config.reshard_interval = served.reshard_interval;
-        config.grace_period = served.grace_period;
-        config.drain_timeout = served.drain_timeout;
+        config.reshard_interval = settings.reshard_interval;
+        config.grace_period = settings.grace_period;
+        config.drain_timeout = settings.drain_timeout;
         config.ttl = context.timing.ttl();
-        config.items = served.items.is_some();
-        config.stall_limit = served.stall_limit;
+        config.items = settings.items.is_some();
+        config.stall_limit = settings.stall_limit;
         config.max_document_bytes = self.served.store.max_document_bytes();
-        let list = self.list.clone();
-        planner::serve(context, &self.served.membership, config, served.strategy.clone(), list)
+        let list_check = self.list_check.clone();
+        planner::serve(
+            context,
+            &self.served.membership,
+            config,
+            settings.strategy.clone(),
+            list_check,
+        )
     }
 
     fn stop_serving(&mut self, how: Stop) {
@@ -387,12 +394,16 @@ impl Driver {
     /// profile is left unchanged so that its shards stay reserved (S5). Otherwise the shards are
     /// handed off without waiting for the node's other work.
     fn drain_for_shutdown(&mut self) {
-        let kept =
+        let has_grace_period =
             self.serving.as_ref().is_some_and(|request| !request.config.grace_period.is_zero());
-        self.shutdown = if kept && self.served.context.has_static_name {
+        self.shutdown = if has_grace_period && self.served.context.has_static_name {
             let context = &self.served.context;
-            let left = context.drain_time_left().filter(|_| context.holds_leases);
-            let until = left.map(|left| context.now() + left + context.timing.ttl());
+            let until = match context.drain_time_left() {
+                Some(left) if context.holds_leases => {
+                    Some(context.now() + left + context.timing.ttl())
+                }
+                Some(_) | None => None,
+            };
             Shutdown::KeepShards { until }
         } else {
             Shutdown::ReleaseShards
@@ -409,16 +420,16 @@ impl Driver {
     /// while an earlier incarnation's work is still running, so the node doesn't accept any until
     /// that work stops.
     fn announce(&mut self) {
-        let served = match self.shutdown {
+        let is_serving = match self.shutdown {
             Shutdown::NotBegun => self.serving.is_some(),
             Shutdown::ReleaseShards => false,
             Shutdown::KeepShards { .. } => return,
         };
-        let left_over = self.runs.values().any(|run| run.incarnation != self.incarnation);
-        let serves = served && !left_over;
-        if serves != self.announced_serving {
-            self.announced_serving = serves;
-            self.served.membership.serve(&self.served.keyspace, serves);
+        let has_leftover_runs = self.runs.values().any(|run| run.incarnation != self.incarnation);
+        let accepts_shards = is_serving && !has_leftover_runs;
+        if accepts_shards != self.announced_serving {
+            self.announced_serving = accepts_shards;
+            self.served.membership.set_serving(&self.served.keyspace, accepts_shards);
         }
     }
 }

@@ -55,13 +55,13 @@ impl ControlWatcher {
         let timing = self.context.timing;
         let give_up_at = self.context.now() + timing.renew_every();
         let mut backoff = FIRST_BACKOFF;
-        let mut rest = Duration::ZERO;
+        let mut listen_delay = Duration::ZERO;
         let mut is_current = self.reported.is_some();
         let directives = loop {
             if is_current {
-                self.wait_for_change(rest).await;
+                self.wait_for_change(listen_delay).await;
             }
-            let known = self.epoch;
+            let previous_epoch = self.epoch;
             is_current = self.read().await;
             if is_current {
                 let directives = self.directives();
@@ -69,7 +69,11 @@ impl ControlWatcher {
                     break directives;
                 }
                 // Hints may be spurious, so avoid spinning if nothing changed.
-                rest = timing.clock_check_interval() * u32::from(self.epoch == known);
+                listen_delay = if self.epoch == previous_epoch {
+                    timing.clock_check_interval()
+                } else {
+                    Duration::ZERO
+                };
             } else if self.reported.is_none() && self.context.now() >= give_up_at {
                 // The controls may be on a different server, which must not block failover (O2).
                 debug!(keyspace = %self.keyspace, "operator controls are unavailable; rebalancing is paused");
@@ -90,10 +94,10 @@ impl ControlWatcher {
 
     /// Waits for a hint, or for the next poll in case the hint is lost. Repairing a rejected read
     /// causes no hint, so that read is repeated sooner.
-    async fn wait_for_change(&self, rest: Duration) {
+    async fn wait_for_change(&self, listen_delay: Duration) {
         let (group, keyspace) = control_store::location(&self.context.group);
         let hint = async {
-            self.sleep(rest).await;
+            self.sleep(listen_delay).await;
             backend_call::hint_or_never(self.store.changed(&group, &keyspace, self.epoch)).await;
         };
         let timing = self.context.timing;
@@ -141,9 +145,9 @@ impl ControlWatcher {
     fn directives(&mut self) -> Directives {
         let now = self.context.now();
         let ttl = self.context.timing.ttl();
-        let known = std::mem::take(&mut self.abandoned_at);
+        let previous_deadlines = std::mem::take(&mut self.abandoned_at);
         for restart in self.record.restarts.iter_mut().filter(|restart| !restart.is_due) {
-            let abandoned_at = known.get(&restart.fence).copied().unwrap_or(now + ttl);
+            let abandoned_at = previous_deadlines.get(&restart.fence).copied().unwrap_or(now + ttl);
             self.abandoned_at.insert(restart.fence, abandoned_at);
             restart.is_due = now >= abandoned_at;
         }

@@ -60,7 +60,7 @@ pub(super) struct Driver {
     membership: Arc<Membership>,
     keyspace: Keyspace,
     machine: Planner,
-    list: Option<Arc<ListCheck>>,
+    list_check: Option<Arc<ListCheck>>,
     /// Compares the list with the running set while another member is the planner.
     comparison: Option<DropGuard>,
     review: Review,
@@ -76,10 +76,10 @@ pub(super) struct Driver {
     controls: CallSlot<(ControlWatcher, Directives)>,
     /// The versions passed to the last hint request. Repeat requests for the same versions are
     /// delayed.
-    last_known: Option<Versions>,
+    hint_versions: Option<Versions>,
     lease: PlannerLease,
     /// Tracks the requests of planning rounds. Each campaign tracks its own.
-    rounds: Arc<Recovery>,
+    round_recovery: Arc<Recovery>,
     /// The highest planner token seen so far. The next term's token must be higher (K1).
     floor: Option<FencingToken>,
     membership_state: watch::Receiver<MembershipState>,
@@ -87,7 +87,7 @@ pub(super) struct Driver {
     trusted_until: Option<Moment>,
     store_identity: Option<MemoryId>,
     /// The request ID and summary of the in-flight plan.
-    pending: Option<(u64, Summary)>,
+    pending_plan: Option<(u64, Summary)>,
     moves: Option<Box<MoveTracker>>,
     end: CancellationToken,
     /// Set once planning should stop. The driver still waits for in-flight requests.
@@ -101,7 +101,7 @@ impl Driver {
         membership: &Arc<Membership>,
         config: PlannerConfig,
         strategy: Arc<dyn Strategy>,
-        list: Option<Arc<ListCheck>>,
+        list_check: Option<Arc<ListCheck>>,
         end: CancellationToken,
     ) -> Option<Self> {
         let mut membership_state = membership.state();
@@ -114,12 +114,12 @@ impl Driver {
             in_flight: FuturesUnordered::new(),
             hint: CallSlot::new(),
             controls: CallSlot::new(),
-            last_known: None,
+            hint_versions: None,
             review: Review::new(
                 context.timing.ttl(),
-                list.as_ref().and_then(|list| list.source.key()),
+                list_check.as_ref().and_then(|check| check.source.key()),
             ),
-            list,
+            list_check,
             comparison: None,
             items: None,
             moves: context
@@ -128,7 +128,7 @@ impl Driver {
                 .map(|recorder| Box::new(MoveTracker::new(recorder, keyspace.clone()))),
             machine: Planner::new(config, strategy),
             lease: PlannerLease::CoolingDown(context.now()),
-            rounds: Arc::new(context.recoveries.running(format!("planner/{keyspace}"))),
+            round_recovery: Arc::new(context.recoveries.running(format!("planner/{keyspace}"))),
             context: context.clone(),
             membership: membership.clone(),
             keyspace,
@@ -136,7 +136,7 @@ impl Driver {
             membership_state,
             trusted_until: None,
             store_identity: None,
-            pending: None,
+            pending_plan: None,
             end,
             ending: false,
         })
@@ -164,7 +164,9 @@ impl Driver {
                 Some(_) = OptionFuture::from(lost) => self.lose(),
                 () = self.end.cancelled(), if !self.ending => self.stop_planning(),
                 () = context.draining.cancelled(), if !self.ending => self.stop_planning(),
-                (watcher, directives) = self.controls.response() => self.obey(watcher, directives),
+                (watcher, directives) = self.controls.response() => {
+                    self.on_directives(watcher, directives);
+                }
                 Some(event) = self.in_flight.next() => self.on_response(event),
                 () = self.hint.response() => self.on_response(Event::Changed),
                 () = context.clock.sleep_until(deadline) => self.tick(),
@@ -214,8 +216,10 @@ impl Driver {
 
     /// Campaigns for this keyspace's planner lease.
     fn campaign(&mut self) {
-        if let Some(list) = self.list.clone().filter(|list| list.source.is_local()) {
-            let compare = list.run(self.context.clone(), self.keyspace.clone());
+        if let Some(check) = &self.list_check
+            && check.source.is_local()
+        {
+            let compare = check.clone().run(self.context.clone(), self.keyspace.clone());
             self.comparison = Some(self.context.spawn_until_dropped(compare));
         }
 
@@ -240,15 +244,15 @@ impl Driver {
 
         let elected = keep_campaigning(self.context.clone(), self.locks.clone(), config);
         let context = self.context.clone();
-        let rounds = self.rounds.clone();
+        let round_recovery = self.round_recovery.clone();
         self.lease = PlannerLease::Campaigning(Box::pin(async move {
             let mut elected = pin!(elected);
-            if rounds.is_failing() {
+            if round_recovery.is_failing() {
                 let standby_at = context.now() + STANDBY_AFTER;
                 if let Some(answer) = context.clock.timeout_at(standby_at, &mut elected).await {
                     return answer;
                 }
-                rounds.clear();
+                round_recovery.clear();
             }
             elected.await
         }));
@@ -262,12 +266,11 @@ impl Driver {
                 self.lease =
                     PlannerLease::Leading { held, _wants_reports: self.membership.want_reports() };
                 debug!(keyspace = %self.keyspace, member = %self.context.member_id, %token, "planning");
-                self.gauge(1.0);
+                self.set_planning_gauge(1.0);
                 self.comparison = None;
-                self.items = self
-                    .list
-                    .as_ref()
-                    .map(|list| list.source.follow(&self.context, &self.keyspace, &list.failing));
+                self.items = self.list_check.as_ref().map(|check| {
+                    check.source.follow(&self.context, &self.keyspace, &check.failing)
+                });
                 self.dispatch(Event::Leading { token });
                 self.watch_controls();
             }
@@ -298,7 +301,7 @@ impl Driver {
     /// Applies the term's first list, or resigns if it may be stale (N7). Returns whether the state
     /// machine has a new list.
     fn review_list(&mut self) -> bool {
-        let (Some(list), Some(_)) = (&self.list, &self.items) else {
+        let (Some(check), Some(_)) = (&self.list_check, &self.items) else {
             return false;
         };
         let verdict = self.review.step(self.context.now(), self.machine.is_settled());
@@ -306,9 +309,9 @@ impl Driver {
             let name = format!("item-list/{}", self.keyspace);
             warn!(keyspace = %self.keyspace, "{error}");
             self.context.failures.list(&name, &error, Listed::Briefly);
-            list.failing.report_source(&error);
+            check.failing.report_source(&error);
         } else if matches!(verdict, Some(Verdict::Apply(_))) {
-            list.failing.clear_source();
+            check.failing.clear_source();
         }
         match verdict {
             Some(Verdict::Apply(list)) => {
@@ -332,7 +335,7 @@ impl Driver {
         self.controls.start(watcher.next());
     }
 
-    fn obey(&mut self, watcher: ControlWatcher, directives: Directives) {
+    fn on_directives(&mut self, watcher: ControlWatcher, directives: Directives) {
         self.controls.start(watcher.next());
         if let Some(moves) = &mut self.moves {
             moves.directives.clone_from(&directives);
@@ -351,10 +354,10 @@ impl Driver {
     fn give_up_lease(&mut self, cool_down: Duration) {
         self.lease = PlannerLease::CoolingDown(self.context.now() + cool_down);
         self.stop_listening();
-        self.gauge(0.0);
+        self.set_planning_gauge(0.0);
     }
 
-    fn gauge(&self, planning: f64) {
+    fn set_planning_gauge(&self, planning: f64) {
         let labels = [("keyspace", self.keyspace.as_str())];
         telemetry::gauge(telemetry::PLANNING, planning, &labels);
     }
@@ -367,7 +370,7 @@ impl Driver {
         if let PlannerLease::Campaigning(_) = self.lease {
             self.give_up_lease(Duration::ZERO);
         }
-        self.gauge(0.0);
+        self.set_planning_gauge(0.0);
     }
 
     fn on_response(&mut self, event: Event) {
@@ -399,7 +402,7 @@ impl Driver {
         }
         // A single response proves little, because a read-only store only rejects the swap.
         if self.machine.is_settled() {
-            self.rounds.succeeded();
+            self.round_recovery.succeeded();
         }
         if let Some(items) = &mut self.items {
             items.report_skipped(self.machine.skipped_items());
@@ -426,11 +429,11 @@ impl Driver {
 
     /// Listens for membership changes after `known`.
     fn listen(&mut self, known: Versions) {
-        let nothing_new = self.last_known == Some(known);
+        let nothing_new = self.hint_versions == Some(known);
         if nothing_new && !self.hint.is_idle() {
             return;
         }
-        self.last_known = Some(known);
+        self.hint_versions = Some(known);
         let members = self.members.clone();
         let context = self.context.clone();
         self.hint.start(async move {
@@ -448,7 +451,7 @@ impl Driver {
         self.review.end_term();
         self.hint.cancel();
         self.controls.cancel();
-        self.last_known = None;
+        self.hint_versions = None;
     }
 
     fn lead(&self, request: u64, token: FencingToken) {
@@ -484,7 +487,7 @@ impl Driver {
             granted = summary.granted, revoked = summary.revoked, freed = summary.freed,
             ended = plan.ended.len(), bytes = plan.document.len(), "plan"
         );
-        self.pending = Some((plan.request, summary));
+        self.pending_plan = Some((plan.request, summary));
         if let Some(moves) = &mut self.moves {
             moves.planned(&plan);
         }
@@ -539,7 +542,7 @@ impl Driver {
         let context = self.context.clone();
         let keyspace = self.keyspace.clone();
         let sent_at = context.now();
-        let rounds = self.rounds.clone();
+        let round_recovery = self.round_recovery.clone();
         let term = match &self.lease {
             PlannerLease::Leading { held, .. } => Some(held.state.clone()),
             PlannerLease::CoolingDown(_) | PlannerLease::Campaigning(_) => None,
@@ -547,24 +550,25 @@ impl Driver {
         self.in_flight.push(Box::pin(async move {
             let answer = context.response(sent_at, call).await;
             // A request that outlives its term isn't retried, so nothing would clear its error.
-            let rounds = term.is_some_and(|term| term.token().is_ok()).then_some(rounds);
-            let answer = match answer {
-                Ok(answer) => answer,
-                Err(why) => {
-                    if let Some(rounds) = rounds {
-                        rounds.unanswered(&why);
+            let round_recovery =
+                term.is_some_and(|term| term.token().is_ok()).then_some(round_recovery);
+            match answer {
+                Ok(Ok(value)) => event(Ok(value)),
+                Ok(Err(error)) => {
+                    let kind = kind_of(&error);
+                    debug!(%keyspace, error = %error, ?kind, "planner request failed");
+                    if let Some(round_recovery) = round_recovery {
+                        round_recovery.failed(kind, &error);
                     }
-                    return event(Err(ErrorKind::Indeterminate));
+                    event(Err(kind))
                 }
-            };
-            event(answer.map_err(|error| {
-                let kind = kind_of(&error);
-                debug!(%keyspace, error = %error, ?kind, "planner request failed");
-                if let Some(rounds) = rounds {
-                    rounds.failed(kind, &error);
+                Err(why) => {
+                    if let Some(round_recovery) = round_recovery {
+                        round_recovery.unanswered(&why);
+                    }
+                    event(Err(ErrorKind::Indeterminate))
                 }
-                kind
-            }))
+            }
         }));
     }
 
@@ -581,7 +585,7 @@ impl Driver {
 
     /// Logs the result of a swap and updates the metrics.
     fn log_swap(&mut self, request: u64, answer: Option<&Swapped>) {
-        let Some((_, summary)) = self.pending.take_if(|(sent, _)| *sent == request) else {
+        let Some((_, summary)) = self.pending_plan.take_if(|(sent, _)| *sent == request) else {
             return;
         };
         let (outcome, epoch) = match answer {

@@ -16,6 +16,8 @@ use crate::runtime::history::{HistoryEntry, Recorder};
 const MAX_SHARDS_PER_ENTRY: usize = 1_024;
 /// Without a limit, one large move of items would evict the rest of the history.
 const MAX_NAME_BYTES: usize = 4_096;
+/// The size of a stored name's separator and marker.
+const NAME_OVERHEAD_BYTES: usize = 2;
 
 pub(super) struct MoveTracker {
     recorder: Arc<Recorder>,
@@ -105,10 +107,12 @@ impl MoveTracker {
     }
 
     fn explain_revocations(&mut self, new: &Document) {
-        let mut known = std::mem::take(&mut self.revocations);
+        let mut previous_causes = std::mem::take(&mut self.revocations);
         for (shard, slot) in new.numbered() {
             if let Slot::Revoking { token, .. } = *slot {
-                let cause = known.remove(&(shard, token)).or_else(|| self.revocation_cause(shard));
+                let cause = previous_causes
+                    .remove(&(shard, token))
+                    .or_else(|| self.revocation_cause(shard));
                 if let Some(cause) = cause {
                     self.revocations.insert((shard, token), cause);
                 }
@@ -151,7 +155,7 @@ impl MoveTracker {
                     .iter()
                     .filter_map(|shard| old.item(*shard).or(new.item(*shard)))
                     .take_while(|name| {
-                        bytes += name.len() + 2;
+                        bytes += name.len() + NAME_OVERHEAD_BYTES;
                         bytes <= MAX_NAME_BYTES
                     })
                     .map(str::to_owned)
@@ -200,12 +204,15 @@ impl MoveTracker {
         {
             return format!("{id} {reason}");
         }
-        match to {
-            _ if old.layout == Layout::Dense => "the members changed".to_owned(),
-            Some(to @ (id, _)) if !self.established.contains(to) => format!("{id} joined"),
-            _ if from.is_none() => "had no owner".to_owned(),
-            _ => "rebalanced".to_owned(),
+        if old.layout == Layout::Dense {
+            return "the members changed".to_owned();
         }
+        if let Some(to @ (id, _)) = to
+            && !self.established.contains(to)
+        {
+            return format!("{id} joined");
+        }
+        if from.is_none() { "had no owner".to_owned() } else { "rebalanced".to_owned() }
     }
 
     fn departure_reason(&self, owner: &MemberLife) -> Option<&'static str> {

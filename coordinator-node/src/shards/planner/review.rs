@@ -33,9 +33,15 @@ pub(super) struct Review {
     /// What the set contained when the term began.
     stored: Option<Stored>,
     members: Option<TermMembers>,
-    /// The members that this one last passed the lease to, and until when a return counts as theirs.
-    asked: Option<(BTreeSet<MemberLife>, Moment)>,
+    last_pass: Option<Pass>,
     problem: Option<String>,
+}
+
+/// A resignation that let other members consider their own lists.
+struct Pass {
+    peers: BTreeSet<MemberLife>,
+    /// If the lease comes back before this time, the peers count as having had their turn.
+    until: Moment,
 }
 
 #[derive(Default)]
@@ -71,7 +77,7 @@ impl Review {
             phase: Phase::Unreviewed,
             stored: None,
             members: None,
-            asked: None,
+            last_pass: None,
             problem: None,
         }
     }
@@ -101,8 +107,10 @@ impl Review {
 
     /// Takes note of a store response. `own` is this member.
     pub(super) fn observe(&mut self, event: &PlannerEvent, set: &Keyspace, own: Instance) {
+        if self.phase == Phase::Trusted {
+            return;
+        }
         match event {
-            _ if self.phase == Phase::Trusted => {}
             PlannerEvent::LeadAnswered { answer: Ok(PlannerFence::Led(stored)), .. } => {
                 let document = stored
                     .as_ref()
@@ -182,12 +190,15 @@ impl Review {
             Phase::Doubted(since) => since,
             Phase::Unreviewed | Phase::Unconfirmed | Phase::Trusted => now,
         };
-        if self.asked.as_ref().is_some_and(|(asked, until)| asked == peers && now < *until) {
+        let peers_had_turn =
+            self.last_pass.as_ref().is_some_and(|pass| pass.peers == *peers && now < pass.until);
+        if peers_had_turn {
             self.phase = Phase::Trusted;
             return self.pending.take().map(Verdict::Apply);
         }
-        let is_held = missing.len() * 2 > items.len() && now < since + self.ttl * HOLD_TTLS;
-        let can_decide_alone = peers.is_empty() && !is_held;
+        let lacks_most_items = missing.len() * 2 > items.len();
+        let is_on_hold = lacks_most_items && now < since + self.ttl * HOLD_TTLS;
+        let can_decide_alone = peers.is_empty() && !is_on_hold;
         if !is_running || can_decide_alone {
             self.problem = is_running.then(|| format!("{lacks}, so they were removed"));
             self.phase = Phase::Unconfirmed;
@@ -209,7 +220,7 @@ impl Review {
         let peers = self.members.take().unwrap_or_default().peers;
         let turns = u32::try_from(peers.len()).unwrap_or(u32::MAX);
         let until = now + (self.ttl * TURN_TTLS).saturating_mul(turns);
-        self.asked = Some((peers, until));
+        self.last_pass = Some(Pass { peers, until });
         Verdict::Pass
     }
 }

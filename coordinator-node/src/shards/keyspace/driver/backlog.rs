@@ -60,7 +60,7 @@ impl Backlog {
 impl Driver {
     pub(super) fn queue_start(&mut self, id: GrantId, count: u16) {
         if self.backlog.starts.is_empty() {
-            self.served.membership.busy(&self.served.keyspace, true);
+            self.served.membership.set_busy(&self.served.keyspace, true);
             self.served.state.send_modify(|state| state.busy = true);
         }
         self.backlog.starts.insert(id, count);
@@ -69,8 +69,8 @@ impl Driver {
     pub(super) fn collect_dropped_leases(&mut self) {
         let dropped = self.served.take_dropped_leases();
         self.backlog.dropped.extend(dropped);
-        let pause = (self.runs.len() / RUNS_PER_MILLISECOND) as u64;
-        self.backlog.collect_at = self.now() + Duration::from_millis(pause);
+        let pause_millis = (self.runs.len() / RUNS_PER_MILLISECOND) as u64;
+        self.backlog.collect_at = self.now() + Duration::from_millis(pause_millis);
     }
 
     /// Works through one slice of the backlog.

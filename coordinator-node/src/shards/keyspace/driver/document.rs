@@ -40,26 +40,26 @@ impl Driver {
 
     /// Starts a read, and tags it with the last store identity seen before the read began (S12).
     fn begin_reading(&mut self, now: Moment) {
-        let Some(under) = self.store_identity.clone() else {
+        let Some(identity) = self.store_identity.clone() else {
             return;
         };
         self.read_again = false;
         let served = self.served.clone();
         self.reading.start(async move {
             let read = served.context.load_document(&*served.store, &served.keyspace, now);
-            (under, read.await)
+            (identity, read.await)
         });
     }
 
-    pub(super) fn read(&mut self, under: MemoryId, response: Read) {
+    pub(super) fn on_read(&mut self, identity: MemoryId, response: Read) {
         let now = self.now();
         match response {
             Ok(stored) => {
                 self.backoff.reset();
                 self.recovery.succeeded();
                 let epoch = stored.as_ref().map(|stored| stored.epoch);
-                let idle_hint =
-                    std::mem::take(&mut self.read_after_hint) && epoch == self.known_epoch;
+                let was_hinted = std::mem::take(&mut self.read_after_hint);
+                let idle_hint = was_hinted && epoch == self.known_epoch;
                 self.known_epoch = epoch;
                 self.read_at = if self.read_again {
                     now
@@ -71,7 +71,7 @@ impl Driver {
                     self.listen();
                     now + self.poll_interval(now)
                 };
-                self.act_on(under, stored);
+                self.apply_document(identity, stored);
             }
             Err(error) => {
                 debug!(keyspace = %self.served.keyspace, error = %error, "failed to read the assignment");
@@ -94,7 +94,7 @@ impl Driver {
         if now < self.eager_until { timing.max_retry_delay() } else { timing.renew_every() }
     }
 
-    fn act_on(&mut self, under: MemoryId, stored: Option<StoredDocument>) {
+    fn apply_document(&mut self, identity: MemoryId, stored: Option<StoredDocument>) {
         let decoded =
             stored.map(|stored| Document::decode(stored.epoch, &stored.document)).transpose();
         let document = match decoded {
@@ -116,18 +116,19 @@ impl Driver {
             self.served.state.send_modify(|state| state.mismatch = Some(mismatch));
             self.stop_serving(Stop::Drain);
         }
-        if let (Some(document), Some(list)) = (&document, &self.list) {
-            list.observe(document);
+        if let (Some(document), Some(list_check)) = (&document, &self.list_check) {
+            list_check.observe(document);
         }
-        self.dispatch(Event::Read { document: document.map(Box::new), under });
+        self.dispatch(Event::Read { document: document.map(Box::new), under: identity });
     }
 
     /// Starts waiting for a hint that the document may have changed.
     fn listen(&mut self) {
         let served = self.served.clone();
-        let known = self.known_epoch;
+        let known_epoch = self.known_epoch;
         self.hint.start(async move {
-            let changed = served.store.changed(&served.context.group, &served.keyspace, known);
+            let changed =
+                served.store.changed(&served.context.group, &served.keyspace, known_epoch);
             backend_call::hint(changed).await
         });
     }

@@ -86,44 +86,46 @@ impl Driver {
     pub(super) fn release(&mut self, id: GrantId) -> bool {
         let now = self.now();
         let (shard, token) = id;
-        if let Some(run) = self.runs.get_mut(&id) {
-            // If the guard noticed the expiry first, record the shard as lost rather than idle so
-            // that the state machine handles the loss.
-            let lost = run.state.lease().err().map(|lost| lost.cause);
-            let failures = &self.served.context.failures;
-            let name = || self.served.work_name(shard, run.item.as_deref());
-            if lost == Some(LostCause::Expired) {
-                run.end_requested_at.get_or_insert(now);
-                run.cause.get_or_insert(LostCause::Expired);
-            }
-            let Some(end_requested_at) = run.end_requested_at else {
-                run.ended_early = true;
-                if lost == Some(LostCause::Superseded) {
-                    let error = "its checkpoint was reset or claimed; waiting for the planner to \
-                                 reassign it";
-                    failures.list(&name(), error, Listed::UntilRestart);
-                }
-                debug!(keyspace = %self.served.keyspace, %shard, %token, "shard is idle");
-                return false;
-            };
-            match lost {
-                Some(LostCause::Superseded) => failures.remove(&name()),
-                _ if run.cause.is_some() => failures.restarted(&name()),
-                _ => {}
-            }
+        let Some(run) = self.runs.get_mut(&id) else {
+            return true;
+        };
 
-            let cause = run.cause.map_or_else(|| "drained".into(), |cause| cause.to_string());
-            let keyspace = self.served.keyspace.as_str();
-            let labels = [("keyspace", keyspace), ("cause", &cause)];
-            telemetry::count(telemetry::HANDOFFS, 1, &labels);
-            let seconds = now.since(end_requested_at).as_secs_f64();
-            telemetry::observe(telemetry::DRAIN_SECONDS, seconds, &[("keyspace", keyspace)]);
-            info!(%keyspace, %shard, item = run.item.as_deref(), %token, %cause, "shard released");
-
-            // Any remaining views and signal futures must report the loss.
-            run.state.lose(LostCause::Released);
-            self.runs.remove(&id);
+        // If the guard noticed the expiry first, record the shard as lost rather than idle so
+        // that the state machine handles the loss.
+        let lost = run.state.lease().err().map(|lost| lost.cause);
+        let failures = &self.served.context.failures;
+        let name = || self.served.work_name(shard, run.item.as_deref());
+        if lost == Some(LostCause::Expired) {
+            run.end_requested_at.get_or_insert(now);
+            run.cause.get_or_insert(LostCause::Expired);
         }
+        let Some(end_requested_at) = run.end_requested_at else {
+            run.ended_early = true;
+            if lost == Some(LostCause::Superseded) {
+                let error = "its checkpoint was reset or claimed; waiting for the planner to \
+                             reassign it";
+                failures.list(&name(), error, Listed::UntilRestart);
+            }
+            debug!(keyspace = %self.served.keyspace, %shard, %token, "shard is idle");
+            return false;
+        };
+        if lost == Some(LostCause::Superseded) {
+            failures.remove(&name());
+        } else if run.cause.is_some() {
+            failures.restarted(&name());
+        }
+
+        let cause = run.cause.map_or_else(|| "drained".into(), |cause| cause.to_string());
+        let keyspace = self.served.keyspace.as_str();
+        let labels = [("keyspace", keyspace), ("cause", &cause)];
+        telemetry::count(telemetry::HANDOFFS, 1, &labels);
+        let seconds = now.since(end_requested_at).as_secs_f64();
+        telemetry::observe(telemetry::DRAIN_SECONDS, seconds, &[("keyspace", keyspace)]);
+        info!(%keyspace, %shard, item = run.item.as_deref(), %token, %cause, "shard released");
+
+        // Any remaining views and signal futures must report the loss.
+        run.state.lose(LostCause::Released);
+        self.runs.remove(&id);
         true
     }
 
@@ -132,7 +134,7 @@ impl Driver {
         let changed =
             self.served.state.send_if_modified(|state| replace(&mut state.busy, busy) != busy);
         if changed && !busy {
-            self.served.membership.busy(&self.served.keyspace, false);
+            self.served.membership.set_busy(&self.served.keyspace, false);
         }
         #[expect(clippy::cast_precision_loss, reason = "at most 65,535")]
         let owned = self.runs.values().filter(|run| run.end_requested_at.is_none()).count() as f64;
