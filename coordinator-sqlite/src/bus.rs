@@ -20,6 +20,7 @@ const MAX_PAYLOAD_BYTES: usize = 16 * 1024 * 1024;
 /// for too long.
 const READ_BYTES: usize = 256 * 1024;
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A pseudo-topic notified on every publish. Feeds with multiple topics wait on it.
 const ANY_TOPIC: &str = "";
 
@@ -101,7 +102,7 @@ async fn follow(
         feed.send(page.events).await.ok()?;
         if page.is_caught_up {
             // Poll occasionally in case the pipe was deleted.
-            tokio::time::timeout(RETRY_AFTER * 25, waiter.notified()).await.ok();
+            tokio::time::timeout(POLL_INTERVAL, waiter.notified()).await.ok();
         }
     }
 }
@@ -129,7 +130,7 @@ fn read_page(
     // message, which may never come.
     if after < transaction.generation {
         events.push(FeedEvent::Gap(Gap::new(GapCause::LogReset)));
-    } else if after < transaction.deleted {
+    } else if after < transaction.deleted_revision {
         events.push(FeedEvent::Gap(Gap::new(GapCause::Retention)));
     }
     while let Some(row) = rows.next()? {

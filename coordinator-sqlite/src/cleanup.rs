@@ -39,11 +39,9 @@ pub(crate) fn shrink(connection: &Connection) {
     let sql = "SELECT freelist_count * page_size, (page_count - freelist_count) * page_size \
                FROM pragma_freelist_count, pragma_page_count, pragma_page_size";
     let sizes = connection.query_row(sql, (), |row| Ok((unsigned(row, 0)?, unsigned(row, 1)?)));
-    if let Ok((free, live)) = sizes
-        && free >= live.max(MIN_FREE_BYTES)
-        && live <= MAX_LIVE_BYTES
-        && let Err(error) = connection.execute_batch("VACUUM")
-    {
+    let Ok((free, live)) = sizes else { return };
+    let should_vacuum = free >= live.max(MIN_FREE_BYTES) && live <= MAX_LIVE_BYTES;
+    if should_vacuum && let Err(error) = connection.execute_batch("VACUUM") {
         tracing::debug!(%error, "cannot shrink the database file");
     }
 }

@@ -16,7 +16,8 @@ pub(crate) fn now() -> (SystemTime, Option<Uptime>) {
     };
     let mut attempts = 1;
     loop {
-        let (elapsed, wall) = (read(), SystemTime::now());
+        let elapsed = read();
+        let wall = SystemTime::now();
         // Retry if the thread was preempted between the two readings.
         if read().saturating_sub(elapsed) <= MAX_GAP || attempts == ATTEMPTS {
             return (without_jitter(wall, elapsed), Some(Uptime { boot, elapsed }));
@@ -74,8 +75,10 @@ impl MessageClock {
     /// Resumes the `stored` clock if it is from this boot. Otherwise, starts from the wall clock.
     pub(crate) fn resume(stored: &str) -> Self {
         let mut numbers = stored.split_whitespace().flat_map(str::parse);
-        let stored =
-            numbers.next().zip(numbers.next()).map(|(boot, booted_at)| Anchor { boot, booted_at });
+        let stored = match (numbers.next(), numbers.next()) {
+            (Some(boot), Some(booted_at)) => Some(Anchor { boot, booted_at }),
+            _ => None,
+        };
         let (_, uptime) = now();
         let anchor = uptime.map(|Uptime { boot, elapsed }| {
             let booted_at = (wall_micros() / 1_000_000).saturating_sub(elapsed.as_secs());
@@ -91,11 +94,11 @@ impl MessageClock {
 
     pub(crate) fn seconds(self) -> u64 {
         let (_, uptime) = now();
-        match self.anchor.zip(uptime) {
-            Some((anchor, uptime)) if anchor.boot == uptime.boot => {
+        match (self.anchor, uptime) {
+            (Some(anchor), Some(uptime)) if anchor.boot == uptime.boot => {
                 anchor.booted_at.saturating_add(uptime.elapsed.as_secs())
             }
-            Some(_) | None => wall_micros() / 1_000_000,
+            _ => wall_micros() / 1_000_000,
         }
     }
 }

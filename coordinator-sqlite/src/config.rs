@@ -95,6 +95,7 @@ impl SqliteConfig {
                 "a SQLite URL has no user or password; use a file path, such as `sqlite:fleet.db`",
             ));
         }
+
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
         if matches!(path, "" | ":memory:" | "/:memory:") {
             return Err(BadUrl(
@@ -109,6 +110,7 @@ impl SqliteConfig {
             Some(absolute) if cfg!(windows) && starts_with_drive(absolute) => absolute,
             Some(_) | None => &path,
         };
+
         let mut config = Self::new(path);
         config.apply(Query::parse(query)).or(Err(BadUrl(
             "invalid SQLite URL; the parameters are `max_ttl` (a duration such as `30s`), \
@@ -124,11 +126,14 @@ impl SqliteConfig {
             self.fast_takeover = takeover.one_of(&[("evidence", true), ("wait-out", false)])?;
         }
         query.set("fast_death", &mut self.fast_death)?;
-        // The backend has no connection, can tell a new file from a lost one, and always does the rest.
+        // Ignored, because this backend has no TLS and can tell a new file from a lost one.
         query.take::<bool>("tls_strict")?;
         query.take::<bool>("trust_empty_store")?;
+        // The backend always creates, migrates and cleans up its file.
         query.take_with(&["mode"], |mode| mode.one_of(&[("rwc", ())]))?;
-        if [query.take("migrate")?, query.take("cleanup")?].contains(&Some(false)) {
+        let migrate = query.take("migrate")?;
+        let cleanup = query.take("cleanup")?;
+        if migrate == Some(false) || cleanup == Some(false) {
             return Err("`migrate` and `cleanup` can't be turned off".into());
         }
         query.finish(&[POOL_PARAMETERS, IGNORED], "sqlite")
@@ -167,7 +172,8 @@ impl SqliteConfig {
 
     /// Opens the database, creating it if necessary. The backend implements all five traits.
     pub async fn connect(self) -> Result<Backend, ConnectError> {
-        Ok(self.open().await?.0)
+        let (backend, _) = self.open().await?;
+        Ok(backend)
     }
 
     fn open(self) -> Precompiled<'static, Result<(Backend, Closer), ConnectError>> {

@@ -32,10 +32,18 @@ const MAX_BATCH: usize = 1024;
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(20);
 
 type Statements = Box<dyn FnOnce(&mut Transaction<'_>) -> rusqlite::Result<()> + Send>;
-type Request = (Statements, oneshot::Sender<Result<(), StoreError>>);
+type Queue = mpsc::SyncSender<Command>;
 
-/// `None` only wakes the worker.
-type Queue = mpsc::SyncSender<Option<Request>>;
+enum Command {
+    Run(Request),
+    /// Wakes an idle worker so that it closes its files.
+    ReleaseFiles,
+}
+
+struct Request {
+    statements: Statements,
+    committed: oneshot::Sender<Result<(), StoreError>>,
+}
 
 /// A handle to the worker. The database stays open, with this process registered as a user, until
 /// it is closed or the last clone is dropped.
@@ -73,7 +81,7 @@ impl Database {
             {
                 liveness.withdraw();
                 // If the queue is full, the worker is already awake.
-                requests.try_send(None).ok();
+                requests.try_send(Command::ReleaseFiles).ok();
             }
         }));
 
@@ -83,12 +91,12 @@ impl Database {
             waiters: waiters.clone(),
             folder: None,
             connection: None,
-            last: None,
+            last_mark: None,
             max_ttl,
             is_read_only,
             clean_at: Instant::now(),
             has_warned_of_wal: false,
-            shared: None,
+            shared_file: None,
             closer: closer.clone(),
             in_use: Some(closer.track()),
         };
@@ -117,7 +125,7 @@ impl Database {
             Ok(())
         });
         self.requests
-            .try_send(Some((statements, committed)))
+            .try_send(Command::Run(Request { statements, committed }))
             .map_err(|_| StoreError::unavailable("the SQLite request queue is full"))?;
         let Ok(Ok(commit)) = lenient_timeout(TIMEOUT, commit).await else {
             return Err(busy(&self.path));
@@ -152,33 +160,50 @@ struct Worker {
     /// The connection and the ID of the file it opened.
     connection: Option<(Connection, Option<u64>)>,
     /// The generation and revision of this process's last transaction.
-    last: Option<Mark>,
+    last_mark: Option<Mark>,
     max_ttl: Duration,
     is_read_only: bool,
     clean_at: Instant,
     has_warned_of_wal: bool,
     /// Once this is set, even a read is unsafe: it could roll back the application's journal.
-    shared: Option<SharedFile>,
+    shared_file: Option<SharedFile>,
     closer: Closer,
     in_use: Option<InUse>,
 }
 
+struct FileStatus {
+    id: Option<u64>,
+    /// An emptied file keeps its ID, but needs a new connection to create the tables.
+    has_data: bool,
+}
+
 impl Worker {
-    fn serve(mut self, queue: &mpsc::Receiver<Option<Request>>) {
-        for first in queue {
-            let Some(first) = first else {
+    fn serve(mut self, queue: &mpsc::Receiver<Command>) {
+        for command in queue {
+            let Command::Run(first) = command else {
                 self.release_files();
                 continue;
             };
-            let folder = self.folder.take().and_then(RunFolder::lock);
+            let locked_folder = self.folder.take().and_then(RunFolder::lock);
             if self.is_dropped() {
                 break;
             }
-            let folder = (!self.is_read_only).then(|| {
-                folder.map_or_else(|| RunFolder::open(&self.path, self.max_ttl, &self.waiters), Ok)
+            let folder = if self.is_read_only {
+                None
+            } else if let Some(folder) = locked_folder {
+                Some(Ok(folder))
+            } else {
+                Some(RunFolder::open(&self.path, self.max_ttl, &self.waiters))
+            };
+
+            let queued = queue.try_iter().take(MAX_BATCH).filter_map(|command| match command {
+                Command::Run(request) => Some(request),
+                Command::ReleaseFiles => None,
             });
-            let (statements, callers): (Vec<_>, Vec<_>) =
-                iter::once(first).chain(queue.try_iter().take(MAX_BATCH).flatten()).unzip();
+            let (statements, callers): (Vec<_>, Vec<_>) = iter::once(first)
+                .chain(queued)
+                .map(|request| (request.statements, request.committed))
+                .unzip();
             let outcome = match folder {
                 Some(Ok(mut folder)) => {
                     let outcome = self.transact(&mut folder, statements);
@@ -189,6 +214,7 @@ impl Worker {
                 None => self.read(statements),
             };
             let outcome = outcome.map_err(|error| self.classify(&error));
+
             if self.closer.is_closed() {
                 self.release_files();
             }
@@ -219,32 +245,37 @@ impl Worker {
         if self.is_dropped() {
             return Ok(());
         }
-        if let Some(shared) = &self.shared {
-            return Err(shared.clone().into());
+        if let Some(shared_file) = &self.shared_file {
+            return Err(shared_file.clone().into());
         }
         let mark = folder.mark()?;
         folder.set_mark(mark)?;
 
         // An error drops the connection, so the next request reopens the file.
-        let (id, has_data) = self.identify_file();
+        let FileStatus { id, has_data } = self.file_status();
         let mut connection = match self.connection.take() {
-            Some((connection, opened)) if opened == id && has_data => connection,
+            Some((connection, opened_id)) if opened_id == id && has_data => connection,
             stale => {
                 drop(stale);
                 create_database(&self.path)?;
-                schema::open(&self.path, mark.generation != 0 || self.last.is_some())?
+                let was_ours = mark.generation != 0 || self.last_mark.is_some();
+                schema::open(&self.path, was_ours)?
             }
         };
         // Drop the page cache. SQLite validates the cache with a change counter, which can repeat
         // after a restore.
         connection.execute_batch("PRAGMA shrink_memory")?;
-        if let Some(shared) = sharing::detect(&connection)? {
-            tracing::error!("cannot use `{}`: {shared}", self.path.display());
-            return Err(self.shared.insert(shared).clone().into());
+        if let Some(shared_file) = sharing::detect(&connection)? {
+            tracing::error!("cannot use `{}`: {shared_file}", self.path.display());
+            return Err(self.shared_file.insert(shared_file).clone().into());
         }
 
-        let is_cleaned = Instant::now() >= self.clean_at
-            && !delete_old_messages(&connection, folder.message_clock);
+        let is_cleaned = if Instant::now() >= self.clean_at {
+            let has_more = delete_old_messages(&connection, folder.message_clock);
+            !has_more
+        } else {
+            false
+        };
         if is_cleaned {
             self.clean_at = Instant::now() + CLEANUP_INTERVAL;
         }
@@ -260,13 +291,13 @@ impl Worker {
         for statements in batch {
             statements(&mut transaction)?;
         }
-        if transaction.changed.contains(&channel(IDENTITY_RECORD)) {
+        if transaction.changed_channels.contains(&channel(IDENTITY_RECORD)) {
             copy_max_ttl(&transaction, folder)?;
         }
         // Notify before committing, so a crash can't lose the wakeup. Woken processes block on the
         // lock until we finish.
-        if !transaction.changed.is_empty() {
-            folder.notifier.notify(&transaction.changed)?;
+        if !transaction.changed_channels.is_empty() {
+            folder.notifier.notify(&transaction.changed_channels)?;
         }
         let mark = transaction.mark();
         let may_shrink = is_cleaned || transaction.has_freed_space;
@@ -275,13 +306,14 @@ impl Worker {
         folder.set_mark(mark)?;
         folder.has_displaced_users = false;
         publish_revision(&folder.users, mark.revision);
-        if self.last.replace(mark).is_none_or(|last| last.generation != mark.generation) {
+        let previous_mark = self.last_mark.replace(mark);
+        if previous_mark.is_none_or(|previous| previous.generation != mark.generation) {
             self.waiters.lock().notify_all();
         }
         if may_shrink {
             shrink(&connection);
         }
-        self.keep(connection, id);
+        self.cache_connection(connection, id);
         Ok(())
     }
 
@@ -289,9 +321,9 @@ impl Worker {
     fn read(&mut self, batch: Vec<Statements>) -> Result<(), BoxError> {
         let folder = FolderView::lock(&self.path)?;
         let _no_forks = delay_forks();
-        let (id, has_data) = self.identify_file();
+        let FileStatus { id, has_data } = self.file_status();
         let file = match self.connection.take() {
-            Some((connection, opened)) if opened == id && has_data => Some(connection),
+            Some((connection, opened_id)) if opened_id == id && has_data => Some(connection),
             stale => {
                 drop(stale);
                 schema::open_for_reading(&self.path, folder.has_commits())?
@@ -300,12 +332,13 @@ impl Worker {
         let is_file = file.is_some();
         let mut connection = file.map_or_else(schema::empty, Ok)?;
         connection.execute_batch("PRAGMA shrink_memory")?;
+
         let mut transaction = Transaction::begin(&mut connection, MessageClock::WALL)?;
         folder.predict_generation(&self.path, &mut transaction)?;
         for statements in batch {
             statements(&mut transaction)?;
         }
-        self.last = Some(transaction.mark());
+        self.last_mark = Some(transaction.mark());
         drop(transaction);
         if is_file && schema::is_wal(&connection) == Ok(false) {
             self.connection = Some((connection, id));
@@ -313,12 +346,10 @@ impl Worker {
         Ok(())
     }
 
-    /// Returns the file's ID, and whether it has any contents. An emptied file keeps its ID, but
-    /// needs a new connection to create the tables.
-    fn identify_file(&self) -> (Option<u64>, bool) {
+    fn file_status(&self) -> FileStatus {
         let metadata = self.path.metadata();
         let has_data = metadata.as_ref().is_ok_and(|metadata| metadata.len() > 0);
-        (file_id(metadata), has_data)
+        FileStatus { id: file_id(metadata), has_data }
     }
 
     /// Starts a new generation if the file may have lost writes (I1).
@@ -330,21 +361,22 @@ impl Worker {
     ) -> Result<(), BoxError> {
         // The run folder's record of the last commit may have been restored along with the
         // database.
-        let revision = self.last.map_or(revision, |ours| revision.max(ours.revision));
+        let revision = self.last_mark.map_or(revision, |ours| revision.max(ours.revision));
         let revision = highest_revision(&folder.users, revision);
         // The run folder was deleted too, and a new process wrongly assumed it was the only user.
         let is_overlooked = transaction.began_unused
-            && self.last.is_some_and(|ours| ours.generation != transaction.generation);
+            && self.last_mark.is_some_and(|ours| ours.generation != transaction.generation);
         let is_replaced = transaction.is_replaced(Mark { generation, revision });
         if !(is_replaced || is_overlooked || folder.has_displaced_users) {
             return Ok(());
         }
+
         // A process that has committed under this name is using the right one.
-        if self.last.is_none() {
+        if self.last_mark.is_none() {
             reject_hard_links(&self.path)?;
         }
         // Processes that share a run folder have already agreed on `max_ttl`.
-        let is_max_ttl_agreed = self.last.is_some() || has_other_users(&folder.users)?;
+        let is_max_ttl_agreed = self.last_mark.is_some() || has_other_users(&folder.users)?;
         if !is_max_ttl_agreed && let Some(stored) = transaction.stored_max_ttl()? {
             check_max_ttl(self.max_ttl, stored)?;
         }
@@ -362,10 +394,11 @@ impl Worker {
 
     /// Caches the connection for the next transaction. This is skipped in WAL mode, where an open
     /// connection would prevent any process from switching back to the rollback journal.
-    fn keep(&mut self, connection: Connection, id: Option<u64>) {
+    fn cache_connection(&mut self, connection: Connection, id: Option<u64>) {
         if schema::is_wal(&connection) != Ok(true) {
             self.connection = Some((connection, id));
-        } else if !std::mem::replace(&mut self.has_warned_of_wal, true) {
+        } else if !self.has_warned_of_wal {
+            self.has_warned_of_wal = true;
             tracing::warn!(
                 path = %self.path.display(),
                 "another program switched the file to WAL mode; switching back once it closes the file"
@@ -383,19 +416,23 @@ impl Worker {
             error.to_string()
         };
         let text = format!("cannot use `{}`: {cause}", self.path.display());
-        let is_full = error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::StorageFull);
-        if is_full || code == Some(ErrorCode::DiskFull) {
-            StoreError::indeterminate(format!("{text}; free up disk space"))
-        } else if matches!(
+
+        let io_kind = error.downcast_ref().map(io::Error::kind);
+        let is_full =
+            io_kind == Some(io::ErrorKind::StorageFull) || code == Some(ErrorCode::DiskFull);
+        let is_locked = matches!(
             code,
             Some(
                 ErrorCode::DatabaseBusy
                     | ErrorCode::DatabaseLocked
                     | ErrorCode::FileLockingProtocolFailed
             )
-        ) {
+        );
+        if is_full {
+            StoreError::indeterminate(format!("{text}; free up disk space"))
+        } else if is_locked {
             StoreError::unavailable(format!("{text}; another program has a transaction open"))
-        } else if self.last.is_some() && self.shared.is_none() {
+        } else if self.last_mark.is_some() && self.shared_file.is_none() {
             // After startup, make the error retryable so that callers keep retrying until the file
             // is repaired.
             StoreError::indeterminate(text)
@@ -425,8 +462,8 @@ mod tests {
         let lock = File::open(folder.join("lock")).unwrap();
         lock.lock().unwrap();
         let (caller, handled) = oneshot::channel();
-        let request: Request = (Box::new(|_| Ok(())), caller);
-        database.requests.send(Some(request)).unwrap();
+        let request = Request { statements: Box::new(|_| Ok(())), committed: caller };
+        database.requests.send(Command::Run(request)).unwrap();
         drop(database);
         fs::remove_file(path).unwrap();
         fs::remove_file(directory.path().join("db-journal")).unwrap();

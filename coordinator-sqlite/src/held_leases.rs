@@ -27,12 +27,12 @@ pub(crate) fn create(connection: &Connection) -> rusqlite::Result<()> {
 
 fn create_and_fill(connection: &Connection) -> rusqlite::Result<()> {
     let is_held = |row: &str| format!("instr({row}.value, CAST('{TEXT}' AS BLOB)) > 0");
-    let new = is_held("new");
-    let existing = is_held("record");
+    let new_is_held = is_held("new");
+    let record_is_held = is_held("record");
     let refresh = format!(
-        "WHEN ({new}) <> EXISTS (SELECT * FROM held_lease WHERE name = new.name) BEGIN
+        "WHEN ({new_is_held}) <> EXISTS (SELECT * FROM held_lease WHERE name = new.name) BEGIN
             DELETE FROM held_lease WHERE name = new.name;
-            INSERT INTO held_lease SELECT new.name WHERE {new};
+            INSERT INTO held_lease SELECT new.name WHERE {new_is_held};
         END"
     );
     let transaction = connection.unchecked_transaction()?;
@@ -43,7 +43,7 @@ fn create_and_fill(connection: &Connection) -> rusqlite::Result<()> {
         CREATE TRIGGER IF NOT EXISTS held_lease_delete AFTER DELETE ON record
             BEGIN DELETE FROM held_lease WHERE name = old.name; END;
         DELETE FROM held_lease;
-        INSERT INTO held_lease SELECT name FROM record WHERE {existing}"
+        INSERT INTO held_lease SELECT name FROM record WHERE {record_is_held}"
     ))?;
     transaction.commit()
 }

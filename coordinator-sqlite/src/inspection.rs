@@ -44,24 +44,27 @@ impl FolderView {
         database: &Path,
         transaction: &mut Transaction<'_>,
     ) -> io::Result<()> {
-        let users = folder_of(database).join("users");
+        let users_path = folder_of(database).join("users");
         let (is_replaced, has_users) = match self {
             Self::Locked { mark, .. } => {
-                let users = File::open(&users).ok();
-                let seen = users.as_ref().map(|users| highest_revision(users, mark.revision));
-                let revision = seen.unwrap_or(mark.revision);
+                let users = File::open(&users_path).ok();
+                let revision = match &users {
+                    Some(users) => highest_revision(users, mark.revision),
+                    None => mark.revision,
+                };
                 let is_replaced = transaction.is_replaced(Mark { revision, ..*mark });
                 if is_replaced {
                     reject_hard_links(database)?;
                 }
                 // Other processes only test this lock while they hold the folder's.
                 let is_unused = |users: File| users.try_lock().is_ok() && users.unlock().is_ok();
-                (is_replaced, !users.is_none_or(is_unused))
+                let has_users = users.is_some_and(|users| !is_unused(users));
+                (is_replaced, has_users)
             }
             Self::Missing => (true, false),
             Self::Unreadable => return Ok(()),
         };
-        let is_displaced = !has_users && has_displaced_users(database, &users);
+        let is_displaced = !has_users && has_displaced_users(database, &users_path);
         if is_replaced || is_displaced {
             transaction.assume_new_generation(!has_users && !is_displaced);
         }

@@ -41,17 +41,18 @@ pub(crate) struct Liveness {
     max_ttl: Duration,
     /// Identifies the running kernel. File locks and inode numbers mean nothing to other kernels.
     boot: Option<u64>,
-    own: Mutex<Option<LockedFile>>,
+    own_file: Mutex<Option<LockedFile>>,
 }
 
 impl Liveness {
     pub(crate) fn new(database: Arc<Path>, max_ttl: Duration) -> Self {
+        let (_, uptime) = clock::now();
         Self {
             folder: sibling(&database, "-run"),
             database,
             max_ttl,
-            boot: clock::now().1.map(|uptime| uptime.boot),
-            own: Mutex::default(),
+            boot: uptime.map(|uptime| uptime.boot),
+            own_file: Mutex::default(),
         }
     }
 
@@ -64,17 +65,17 @@ impl Liveness {
         if !self.is_supported() || IS_WITHHELD.load(Ordering::SeqCst) {
             return None;
         }
-        let mut own = self.own.lock();
-        if !own.as_ref().is_some_and(|file| self.is_in_place(&file.proof)) {
+        let mut own_file = self.own_file.lock();
+        if !own_file.as_ref().is_some_and(|file| self.is_in_place(&file.proof)) {
             self.delete_old_files();
-            *own = self.create();
+            *own_file = self.create();
         }
-        own.as_ref().map(|file| file.proof.clone())
+        own_file.as_ref().map(|file| file.proof.clone())
     }
 
     /// Deletes this process's file, which doesn't look like a death.
     pub(crate) fn withdraw(&self) {
-        *self.own.lock() = None;
+        *self.own_file.lock() = None;
     }
 
     /// Returns `true` only if the very file that `proof` describes is unlocked and still in place.
@@ -176,7 +177,8 @@ impl Liveness {
 }
 
 fn id_of(proof: &str) -> Option<u64> {
-    u64::from_str_radix(proof.split_once('-')?.0, 16).ok()
+    let (id, _) = proof.split_once('-')?;
+    u64::from_str_radix(id, 16).ok()
 }
 
 #[cfg(unix)]

@@ -72,7 +72,8 @@ impl RecordStore for Database {
                 let row = (&name, signed(transaction.next_revision(&name))?, &*value);
                 let sql = "INSERT INTO record VALUES (?1, ?2, ?3) \
                            ON CONFLICT DO UPDATE SET revision = ?2, value = ?3";
-                transaction.prepare(sql)?.execute(row).map(|_| true)
+                transaction.prepare(sql)?.execute(row)?;
+                Ok(true)
             })
             .await?;
         Ok(swapped)
@@ -143,7 +144,9 @@ impl RecordStore for Database {
         // The first process to use a new file overwrites the folder's copy.
         let max_ttl = self
             .run(move |transaction| {
-                Ok(read_max_ttl(&path).filter(|_| !(is_read_only && transaction.is_new())))
+                let max_ttl = read_max_ttl(&path);
+                let is_obsolete = is_read_only && transaction.is_new();
+                Ok(if is_obsolete { None } else { max_ttl })
             })
             .await?;
         Ok(max_ttl)

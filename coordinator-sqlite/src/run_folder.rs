@@ -70,7 +70,8 @@ impl RunFolder {
         let max_ttl = open("max_ttl")?;
         let theirs = io::read_to_string(&max_ttl)?;
         let ours = max_ttl::format(configured);
-        match max_ttl::parse(&theirs).filter(|_| is_shared) {
+        let agreed = if is_shared { max_ttl::parse(&theirs) } else { None };
+        match agreed {
             Some(agreed) if agreed > configured => {
                 return Err(io::Error::other(format!(
                     "max_ttl is {ours}, but other running processes use {theirs}; raise \
@@ -81,12 +82,12 @@ impl RunFolder {
             Some(_) | None => {}
         }
 
-        let file = open("clock")?;
-        let stored = io::read_to_string(&file).ok().filter(|_| is_shared);
-        let message_clock = MessageClock::resume(stored.as_deref().unwrap_or_default());
+        let clock_file = open("clock")?;
+        let stored_clock = io::read_to_string(&clock_file).unwrap_or_default();
+        let message_clock = MessageClock::resume(if is_shared { &stored_clock } else { "" });
         if let Some(text) = message_clock.stored() {
             // If the disk is full, later processes choose their own reference time.
-            overwrite(&file, &text).ok();
+            overwrite(&clock_file, &text).ok();
         }
 
         let presence = Presence::announce(database, file_id(users.metadata()).unwrap_or(0));
@@ -152,7 +153,8 @@ pub(crate) fn has_other_users(users: &File) -> io::Result<bool> {
 /// Registers this process as a user, and returns whether there are others.
 fn register_user(users: &File) -> io::Result<bool> {
     let is_alone = users.try_lock().is_ok() && users.unlock().is_ok();
-    users.lock_shared().map(|()| !is_alone)
+    users.lock_shared()?;
+    Ok(!is_alone)
 }
 
 fn overwrite(mut file: &File, text: &str) -> io::Result<()> {
@@ -162,13 +164,15 @@ fn overwrite(mut file: &File, text: &str) -> io::Result<()> {
 }
 
 pub(crate) fn read_mark(mut lock: &File) -> io::Result<Mark> {
-    let mut text = [0; 64];
+    let mut buffer = [0; 64];
     lock.rewind()?;
-    let length = lock.read(&mut text)?;
-    let text = String::from_utf8_lossy(&text[..length]);
+    let length = lock.read(&mut buffer)?;
+    let text = String::from_utf8_lossy(&buffer[..length]);
     let mut numbers = text.split_whitespace().flat_map(str::parse);
-    let (generation, revision) = numbers.next().zip(numbers.next()).unwrap_or_default();
-    Ok(Mark { generation, revision })
+    match (numbers.next(), numbers.next()) {
+        (Some(generation), Some(revision)) => Ok(Mark { generation, revision }),
+        _ => Ok(Mark { generation: 0, revision: 0 }),
+    }
 }
 
 pub(crate) fn folder_of(database: &Path) -> PathBuf {

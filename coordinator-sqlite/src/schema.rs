@@ -22,6 +22,7 @@ const SCHEMA: &str = "
         BEGIN UPDATE state SET deleted = max(deleted, old.revision); END;
     INSERT INTO state SELECT 0, 0, 0, 0 WHERE NOT EXISTS (SELECT * FROM state);
     UPDATE state SET generation = 0;";
+/// The number of tables and triggers in [`SCHEMA`].
 const OBJECTS: u32 = 4;
 const INSPECT: &str = "
     SELECT application_id, user_version, page_count,
@@ -135,8 +136,11 @@ pub(crate) fn open_for_reading(
     path: &Path,
     was_ours: bool,
 ) -> Result<Option<Connection>, BoxError> {
-    let is_empty = path.metadata().map(|metadata| metadata.len() == 0);
-    if is_empty.unwrap_or_else(|error| error.kind() == std::io::ErrorKind::NotFound) {
+    let is_empty = match path.metadata() {
+        Ok(metadata) => metadata.len() == 0,
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    };
+    if is_empty {
         return Ok(None);
     }
     // After a crash, SQLite needs write access to roll back the unfinished transaction. It opens a

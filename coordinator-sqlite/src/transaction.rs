@@ -23,9 +23,9 @@ pub(crate) struct Transaction<'a> {
     pub(crate) revision: u64,
     stored_revision: u64,
     /// The highest revision of a deleted message.
-    pub(crate) deleted: u64,
+    pub(crate) deleted_revision: u64,
     /// The channels whose waiters must be woken.
-    pub(crate) changed: BTreeSet<u64>,
+    pub(crate) changed_channels: BTreeSet<u64>,
     /// Whether records were deleted, which may allow the file to shrink.
     pub(crate) has_freed_space: bool,
     pub(crate) message_clock: MessageClock,
@@ -39,7 +39,7 @@ impl<'a> Transaction<'a> {
         message_clock: MessageClock,
     ) -> rusqlite::Result<Self> {
         let sql = connection.transaction()?;
-        let (generation, revision, began_unused, deleted) =
+        let (generation, revision, began_unused, deleted_revision) =
             sql.prepare_cached("SELECT * FROM state")?.query_row((), |row| {
                 let number = |column| unsigned(row, column);
                 Ok((number(0)?, number(1)?, row.get(2)?, number(3)?))
@@ -50,8 +50,8 @@ impl<'a> Transaction<'a> {
             began_unused,
             revision,
             stored_revision: revision,
-            deleted,
-            changed: BTreeSet::new(),
+            deleted_revision,
+            changed_channels: BTreeSet::new(),
             has_freed_space: false,
             message_clock,
             is_identity_stale: false,
@@ -91,7 +91,7 @@ impl<'a> Transaction<'a> {
 
     /// Allocates a revision for a write to a record or topic.
     pub(crate) fn next_revision(&mut self, name: &str) -> u64 {
-        self.changed.insert(channel(name));
+        self.changed_channels.insert(channel(name));
         self.revision = (self.revision + 1).max(wall_micros());
         self.revision
     }

@@ -33,15 +33,15 @@ impl Notifier {
         let counter = Arc::new(open_file(&folder.join("changes"), folder)?);
         let (stop, stopped) = mpsc::channel();
         let file = counter.clone();
-        let woken = waiters.clone();
-        let mut seen = read(&counter).ok();
+        let poller_waiters = waiters.clone();
+        let mut previous = read(&counter).ok();
         let thread = thread::Builder::new().spawn(move || {
             while stopped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let current = read(&file).ok();
-                if current.is_none() || current != seen {
-                    woken.lock().notify_all();
+                if current.is_none() || current != previous {
+                    poller_waiters.lock().notify_all();
                 }
-                seen = current;
+                previous = current;
             }
         })?;
         Ok(Self { counter, waiters, poller: Some((stop, thread)) })
