@@ -30,38 +30,39 @@ pub(super) async fn run(supervisor: Supervisor, mut rollouts: watch::Receiver<Ar
     let mut members = supervisor.node().members();
     let mut bookkeeper =
         Bookkeeper { supervisor, transition: None, wait: Wait::Reload, must_prune: false };
-    let mut delay = None;
-    let mut reported = None;
+    let mut retry_delay = None;
+    let mut reported_problem = None;
     loop {
         tokio::select! {
             biased;
             changed = rollouts.changed() => if changed.is_err() { return },
-            () = bookkeeper.wait(delay, &mut members) => {}
+            () = bookkeeper.wait(retry_delay, &mut members) => {}
         }
         let rollout = rollouts.borrow_and_update().clone();
-        let current = match bookkeeper.step(&rollout).await {
+        let current_problem = match bookkeeper.step(&rollout).await {
             Ok(()) => {
-                delay = None;
+                retry_delay = None;
                 bookkeeper.transition.as_ref().and_then(Transition::displacement)
             }
             Err(error) => {
                 let error = format!("cannot record the crontab's jobs: {error:#}");
-                let delay = delay.insert(delay.map_or(POLL_INTERVAL, |previous| previous * 2));
+                let delay =
+                    retry_delay.insert(retry_delay.map_or(POLL_INTERVAL, |previous| previous * 2));
                 if *delay < RETRY_DELAY {
                     debug!("{error}");
                     continue;
                 }
                 let is_waiting = rollout.block(&error);
                 *delay = if is_waiting { RETRY_DELAY } else { MAX_RETRY_DELAY.min(*delay) };
-                if reported.is_none() {
+                if reported_problem.is_none() {
                     warn!("{error}; retrying until it succeeds");
                 }
                 Some(error)
             }
         };
-        if current != reported {
-            problem.set(current.as_deref());
-            reported = current;
+        if current_problem != reported_problem {
+            problem.set(current_problem.as_deref());
+            reported_problem = current_problem;
         }
     }
 }
@@ -90,9 +91,11 @@ impl Bookkeeper {
             }
         };
 
-        let before = transition.departures().count();
+        let departures_before = transition.departures().count();
         let advanced = transition.advance().await.map(|wait| self.wait = wait);
-        self.must_prune |= advanced.is_err() || transition.departures().count() < before;
+        if advanced.is_err() || transition.departures().count() < departures_before {
+            self.must_prune = true;
+        }
         if self.must_prune {
             let leaving: BTreeSet<_> =
                 transition.departures().map(|departure| departure.name.as_str()).collect();

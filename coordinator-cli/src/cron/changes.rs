@@ -15,8 +15,9 @@ pub(super) struct Changes {
     /// `None` if the file isn't watched.
     file: Option<PathBuf>,
     polls: Interval,
-    /// The text that was last reported, and the text at the previous poll.
+    /// The text that was last reported.
     reported: Option<String>,
+    /// The text at the previous poll.
     previous: Option<String>,
 }
 
@@ -42,7 +43,8 @@ impl Changes {
             self.polls.tick().await;
             // Reading a pipe would block.
             let text = if file.is_file() { crontab::read(file).ok() } else { None };
-            let is_settled = std::mem::replace(&mut self.previous, text) == self.previous;
+            let is_settled = text == self.previous;
+            self.previous = text;
             if is_settled && self.previous != self.reported {
                 self.reported.clone_from(&self.previous);
                 return;

@@ -35,11 +35,14 @@ fn recommend_names(jobs: &[Job]) {
 }
 
 fn print_aligned(rows: &[[String; 4]]) -> io::Result<()> {
-    let [names, lines, times] = [0, 1, 2].map(|column| {
+    let [name_width, line_width, time_width] = [0, 1, 2].map(|column| {
         rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0).min(MAX_PADDING)
     });
     for [name, line, time, next] in rows {
-        writeln!(io::stdout(), "{name:names$}  {line:lines$}  {time:times$}  {next}")?;
+        writeln!(
+            io::stdout(),
+            "{name:name_width$}  {line:line_width$}  {time:time_width$}  {next}"
+        )?;
     }
     Ok(())
 }

@@ -106,6 +106,7 @@ impl Command {
         let is_option = |word: &&str| word.starts_with(|c: char| c == '-' || c.is_ascii_digit());
         let rest: Vec<&str> = match words.iter().rposition(is_wrapper) {
             Some(wrapper) => {
+                // `flock` takes its lock file before the command.
                 let lock_files = usize::from(words[wrapper].ends_with("flock"));
                 words[wrapper + 1..]
                     .iter()

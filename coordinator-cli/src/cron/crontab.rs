@@ -28,7 +28,7 @@ pub(super) fn load(options: &Options, mut report: impl FnMut(&str)) -> Result<(V
     let file = options.file.display();
     let text = read(&options.file).with_context(|| format!("cannot read crontab `{file}`"))?;
     let crontab = parser::parse(&text, &options.defaults, options.system);
-    let mut errors = Vec::<usize>::new();
+    let mut error_lines = Vec::<usize>::new();
     for Diagnostic { line, severity, message } in &crontab.diagnostics {
         let label = match severity {
             Severity::Error => "error",
@@ -36,15 +36,15 @@ pub(super) fn load(options: &Options, mut report: impl FnMut(&str)) -> Result<(V
         };
         report(&format!("{file}:{line}: {label}: {message}"));
         if *severity == Severity::Error {
-            errors.push(*line);
+            error_lines.push(*line);
         }
     }
     // A failed reload stores this error, so it must not quote the file.
-    match errors[..] {
+    match error_lines[..] {
         [] if crontab.jobs.is_empty() => report(&format!("{file}: warning: the file has no jobs")),
         [] => {}
         [line] => bail!("`{file}` has 1 error, on line {line}"),
-        [line, ..] => bail!("`{file}` has {} errors, starting on line {line}", errors.len()),
+        [line, ..] => bail!("`{file}` has {} errors, starting on line {line}", error_lines.len()),
     }
     Ok((crontab.jobs, text))
 }

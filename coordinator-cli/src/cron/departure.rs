@@ -45,9 +45,9 @@ pub(super) async fn check(
 ) -> Result<()> {
     let node = supervisor.node();
     let store = crontabs(node);
-    let own = instance(node);
-    let known = node.members().current();
-    departures.retain_mut(|departure| departure.needs_read(&known, own));
+    let own_instance = instance(node);
+    let known_members = node.members().current();
+    departures.retain_mut(|departure| departure.needs_read(&known_members, own_instance));
     if departures.is_empty() {
         return Ok(());
     }
@@ -61,7 +61,7 @@ pub(super) async fn check(
     for departure in departures {
         departure.observe_origin(origins.get(&departure.name));
         let report = reports.get(&departure.name);
-        departure.progress = departure.assess(&snapshot, report, own, supervisor.ttl());
+        departure.progress = departure.assess(&snapshot, report, own_instance, supervisor.ttl());
     }
     Ok(())
 }
@@ -84,7 +84,7 @@ struct Successor {
 
 /// What has become of the job's origin since the departure began.
 #[derive(Clone, Copy, PartialEq)]
-enum Row {
+enum OriginState {
     Unseen,
     Stored,
     Deleted,
@@ -94,7 +94,7 @@ pub(super) struct Departure {
     pub(super) name: String,
     /// The result of the latest check.
     pub(super) progress: Progress,
-    row: Row,
+    origin_state: OriginState,
     versions: BTreeSet<String>,
     /// The members that have been seen with the job.
     holders: BTreeSet<Instance>,
@@ -114,7 +114,7 @@ impl Departure {
         Self {
             name,
             progress: Progress::Ending,
-            row: Row::Unseen,
+            origin_state: OriginState::Unseen,
             versions,
             holders: BTreeSet::new(),
             check_at: Instant::now(),
@@ -133,17 +133,17 @@ impl Departure {
 
     /// Returns whether the job is gone, along with any link to the job that replaced it.
     pub(super) fn is_forgotten(&self) -> bool {
-        self.row == Row::Deleted && matches!(self.progress, Progress::Gone(_))
+        self.origin_state == OriginState::Deleted && matches!(self.progress, Progress::Gone(_))
     }
 
     /// Updates the progress from the known members, and returns whether that isn't enough.
-    fn needs_read(&mut self, known: &[Member], own: Instance) -> bool {
-        let seen = self.holders.len();
+    fn needs_read(&mut self, known_members: &[Member], own_instance: Instance) -> bool {
+        let holders_before = self.holders.len();
         let is_due = Instant::now() >= self.check_at;
         self.progress = Progress::Ending;
-        match self.holder(known.iter(), own) {
+        match self.holder(known_members.iter(), own_instance) {
             // The job may have been replaced while this holder was away.
-            Some(_) if self.holders.len() > seen || self.is_returning => true,
+            Some(_) if self.holders.len() > holders_before || self.is_returning => true,
             Some(member) if version_of(member).is_some() || !is_due => {
                 self.progress = Progress::HeldBy(member.id.clone());
                 false
@@ -153,10 +153,10 @@ impl Departure {
     }
 
     fn observe_origin(&mut self, origin: Option<&Origin>) {
-        self.row = match (origin, self.row) {
-            (Some(_), _) => Row::Stored,
-            (None, Row::Unseen) => Row::Unseen,
-            (None, Row::Stored | Row::Deleted) => Row::Deleted,
+        self.origin_state = match (origin, self.origin_state) {
+            (Some(_), _) => OriginState::Stored,
+            (None, OriginState::Unseen) => OriginState::Unseen,
+            (None, OriginState::Stored | OriginState::Deleted) => OriginState::Deleted,
         };
         let must_give_way =
             self.successor.is_some() && origin.is_some_and(|origin| origin.is_fallback);
@@ -175,10 +175,10 @@ impl Departure {
         &mut self,
         snapshot: &Snapshot,
         report: Option<&ScheduleReport>,
-        own: Instance,
+        own_instance: Instance,
         ttl: Duration,
     ) -> Progress {
-        let holder = self.holder(snapshot.live(), own);
+        let holder = self.holder(snapshot.live(), own_instance);
         let is_active = report.is_some_and(|report| {
             report.leader.is_some()
                 || report.runs.iter().any(|run| run.outcome == RunOutcome::Running)
@@ -189,7 +189,8 @@ impl Departure {
                 && version_of(member).is_none()
                 && report.is_some_and(|report| report.status == ScheduleStatus::Overdue);
             let was_overdue = std::mem::replace(&mut self.was_overdue, is_overdue);
-            if !(was_overdue && is_overdue) {
+            let is_still_overdue = was_overdue && is_overdue;
+            if !is_still_overdue {
                 if version_of(member).is_none() {
                     self.check_at = Instant::now() + ttl;
                 }
@@ -215,7 +216,7 @@ impl Departure {
     fn holder<'a>(
         &mut self,
         members: impl Iterator<Item = &'a Member>,
-        own: Instance,
+        own_instance: Instance,
     ) -> Option<&'a Member> {
         let may_have_job = |member: &&Member| match version_of(member) {
             Some(version) => !self.is_replaced && self.versions.contains(version),
@@ -226,7 +227,7 @@ impl Departure {
                 .is_some_and(|version| version.starts_with("cron ")),
         };
         let holders: Vec<_> =
-            members.filter(|member| member.instance != own).filter(may_have_job).collect();
+            members.filter(|member| member.instance != own_instance).filter(may_have_job).collect();
         self.holders.extend(holders.iter().map(|member| member.instance));
         holders.into_iter().max_by_key(|member| version_of(member).is_some())
     }

@@ -15,11 +15,15 @@ pub(super) async fn report(supervisor: &Supervisor, progress: &Progress, time: T
     let Progress::Gone(Some(report)) = progress else {
         return;
     };
+    if report.retry_at.is_none() {
+        return;
+    }
     let name = &report.state.name;
-    let last = report.runs.iter().rfind(|run| Some(run.outcome) == report.last_outcome);
-    let Some(mut run) = report.retry_at.and(last).cloned() else {
+    let last_run = report.runs.iter().rfind(|run| Some(run.outcome) == report.last_outcome);
+    let Some(mut run) = last_run.cloned() else {
         return;
     };
+
     // If the read fails, a repeated alert is better than none.
     if let Ok(origins) = crontabs(supervisor.node()).origins().await
         && origins.get(name).is_some_and(|origin| origin.retired != Some(time))

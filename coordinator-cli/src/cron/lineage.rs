@@ -8,7 +8,7 @@ use coordinator_node::__private::Origin;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::job::Job;
-use super::pairing::{Evidence, Profile, pair};
+use super::pairing::{Evidence, Match, Profile, pair};
 
 /// Guards against a cycle of successors.
 const MAX_SUCCESSORS: usize = 32;
@@ -50,9 +50,9 @@ pub(super) struct Version {
     /// The jobs that a reload on this member has renamed, by their new names.
     renames: BTreeMap<String, Predecessor>,
     /// The names in the version that this member loaded before.
-    loaded: BTreeSet<String>,
+    previous_names: BTreeSet<String>,
     /// The versions that this member loaded earlier, oldest first.
-    earlier: Vec<String>,
+    earlier_ids: Vec<String>,
 }
 
 /// A job that another one appears to replace.
@@ -66,8 +66,16 @@ pub(super) struct Predecessor {
 }
 
 impl Predecessor {
-    fn new(name: &str, is_certain: bool) -> Self {
-        Self { name: name.to_owned(), versions: BTreeSet::new(), is_certain }
+    fn certain(name: &str) -> Self {
+        Self { name: name.to_owned(), versions: BTreeSet::new(), is_certain: true }
+    }
+
+    fn from_match(found: &Match<'_>) -> Self {
+        Self {
+            name: found.name.to_owned(),
+            versions: BTreeSet::new(),
+            is_certain: found.is_certain,
+        }
     }
 }
 
@@ -88,20 +96,20 @@ impl Version {
         let mut renames = self.renames.clone();
         renames.retain(|name, _| jobs.contains_key(name));
         for (name, found) in pair(&added, &deleted) {
-            let mut predecessor = Predecessor::new(found.name, found.is_certain);
+            let mut predecessor = Predecessor::from_match(&found);
             predecessor.versions.insert(self.id.clone());
             renames.insert(name, predecessor);
         }
 
-        let mut earlier = self.earlier.clone();
-        earlier.retain(|id| *id != self.id);
-        earlier.push(self.id.clone());
+        let mut earlier_ids = self.earlier_ids.clone();
+        earlier_ids.retain(|id| *id != self.id);
+        earlier_ids.push(self.id.clone());
         Self {
             id: hash(names.join("\n").as_bytes()),
             path: hash(path.as_os_str().as_encoded_bytes()),
             renames,
-            loaded: self.jobs.keys().cloned().collect(),
-            earlier,
+            previous_names: self.jobs.keys().cloned().collect(),
+            earlier_ids,
             jobs,
         }
     }
@@ -130,12 +138,12 @@ impl Version {
     /// as a job in common. A file without jobs can only have the path in common.
     pub(super) fn deleted<'a>(&self, origins: &'a Origins) -> BTreeSet<&'a str> {
         let related = self.related_versions(origins);
-        self.others(origins)
+        self.other_active_jobs(origins)
             .filter(|(_, origin)| {
                 origin.versions.iter().any(|id| {
                     let is_related = related.contains(id) || self.jobs.is_empty();
                     let is_same_file = is_related && self.has_path_of(origin);
-                    self.earlier.contains(id) || is_same_file
+                    self.earlier_ids.contains(id) || is_same_file
                 })
             })
             .map(|(name, _)| name)
@@ -157,27 +165,30 @@ impl Version {
         };
         let related = self.related_versions(origins);
         // The reload has already compared the jobs that this member had.
-        let formers: Vec<_> = self
-            .others(origins)
-            .filter(|(name, _)| !self.loaded.contains(*name))
+        let old_jobs: Vec<_> = self
+            .other_active_jobs(origins)
+            .filter(|(name, _)| !self.previous_names.contains(*name))
             .map(|(name, origin)| {
                 let evidence = self.evidence(origin, &related, in_use);
                 Profile::stored(name, origin, evidence, paused.contains(name))
             })
             .collect();
         let unmatched: Vec<_> = new.iter().copied().filter(|job| renamed(job).is_none()).collect();
-        let matches = pair(&unmatched, &formers);
+        let matches = pair(&unmatched, &old_jobs);
 
-        let claimed: BTreeMap<_, _> = origins
+        let name_by_successor: BTreeMap<_, _> = origins
             .iter()
-            .filter_map(|(name, origin)| Some((&origin.successor.as_ref()?.0, name)))
+            .filter_map(|(name, origin)| {
+                let (successor, _) = origin.successor.as_ref()?;
+                Some((successor, name))
+            })
             .collect();
-        let stored = |job: &Job| match (claimed.get(&job.name), matches.get(&job.name)) {
+        let stored = |job: &Job| match (name_by_successor.get(&job.name), matches.get(&job.name)) {
             // This is a rollback, which leads to the job's successor.
-            _ if origins.contains_key(&job.name) => Some(Predecessor::new(&job.name, true)),
+            _ if origins.contains_key(&job.name) => Some(Predecessor::certain(&job.name)),
             // Another member is in the middle of starting this job.
-            (Some(name), _) => Some(Predecessor::new(name, true)),
-            (None, found) => found.map(|found| Predecessor::new(found.name, found.is_certain)),
+            (Some(name), _) => Some(Predecessor::certain(name)),
+            (None, found) => found.map(Predecessor::from_match),
         };
 
         new.iter()
@@ -203,7 +214,7 @@ impl Version {
             predecessors.values().map(|predecessor| &*predecessor.name).collect();
         let related = self.related_versions(origins);
         let left: Vec<_> = self
-            .others(origins)
+            .other_active_jobs(origins)
             .filter(|(name, origin)| {
                 !replaced.contains(name)
                     && !origin.is_in(in_use)
@@ -263,11 +274,14 @@ impl Version {
             .keys()
             .filter_map(|name| origins.get(name))
             .flat_map(|origin| &origin.versions)
-            .chain(&self.earlier)
+            .chain(&self.earlier_ids)
             .collect()
     }
 
-    fn others<'a>(&self, origins: &'a Origins) -> impl Iterator<Item = (&'a str, &'a Origin)> {
+    fn other_active_jobs<'a>(
+        &self,
+        origins: &'a Origins,
+    ) -> impl Iterator<Item = (&'a str, &'a Origin)> {
         origins
             .iter()
             .map(|(name, origin)| (name.as_str(), origin))

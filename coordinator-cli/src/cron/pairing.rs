@@ -101,7 +101,11 @@ impl<'a> Profile<'a> {
             let is_plausible = !self.is_named() || self.evidence > Evidence::None;
             return is_plausible.then_some(Likeness::Command);
         }
-        let program = label_of(&self.command).filter(|_| self.evidence > Evidence::None)?;
+        if self.evidence == Evidence::None {
+            return None;
+        }
+
+        let program = label_of(&self.command)?;
         // The edit may have wrapped the program in another, such as `timeout`.
         let is_program = |word: &&str| word.rsplit('/').next() == Some(program);
         let same_program =
@@ -172,8 +176,8 @@ impl Index {
         let rank = self.new_lines.partition_point(|line| *line < job.line);
         let center = rank * self.ordered.len() / self.new_lines.len();
         let nearby = self.ordered.iter().skip(center.saturating_sub(NEIGHBORS)).take(2 * NEIGHBORS);
-        let same = self.by_command.get(&job.command).into_iter().flatten();
-        nearby.chain(same).chain(&self.paused).copied()
+        let same_command = self.by_command.get(&job.command).into_iter().flatten();
+        nearby.chain(same_command).chain(&self.paused).copied()
     }
 }
 
@@ -184,8 +188,8 @@ impl Index {
 pub(super) fn pair<'a>(new: &[&Job], old: &[Profile<'a>]) -> BTreeMap<String, Match<'a>> {
     use Likeness::{Command, Program, ProgramAndTimes, Times};
 
-    let related = old.iter().filter(|former| former.evidence == Evidence::SharedJob).count();
-    let is_only_change = new.len() == 1 && related == 1;
+    let related_count = old.iter().filter(|former| former.evidence == Evidence::SharedJob).count();
+    let is_only_change = new.len() == 1 && related_count == 1;
     let mut unpaired: Vec<_> = new.iter().map(|job| Profile::from_job(job)).collect();
     let index = Index::new(&unpaired, old);
     let mut matches = BTreeMap::new();

@@ -45,7 +45,8 @@ pub(super) async fn prune(
         .filter(|(_, origin)| origin.retired.is_none() && origin.command.is_none())
         .map(|(name, _)| name.clone())
         .collect();
-    if let excess @ 1.. = abandoned.len().saturating_sub(KEPT_ABANDONED) {
+    let excess = abandoned.len().saturating_sub(KEPT_ABANDONED);
+    if excess > 0 {
         let reports = store.reports(abandoned.clone()).await?;
         abandoned.retain(|name| {
             reports.get(name).is_none_or(|report| report.status == ScheduleStatus::Overdue)

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::job::Job;
 use super::lineage::Version;
 
+#[derive(Default)]
 pub(super) struct Rollout {
     pub(super) version: Arc<Version>,
     /// Whether another version of the file has replaced a job since this member loaded it.

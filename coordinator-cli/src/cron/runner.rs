@@ -37,7 +37,7 @@ pub(super) async fn run(
     let mut runner = Runner {
         supervisor,
         options,
-        rollout: watch::Sender::new(Arc::new(Rollout::new(Arc::default(), false))),
+        rollout: watch::Sender::new(Arc::default()),
         rejection: crontab_problem(node, "reload"),
         stops: BTreeMap::new(),
         workers: JoinSet::new(),
@@ -138,12 +138,13 @@ impl Runner<'_> {
             && previous.version.jobs.keys().all(|name| version.jobs.contains_key(name));
         let rollout = self.begin_rollout(Arc::new(version), is_outdated);
 
-        let (old, new) = (&previous.version.jobs, &rollout.version.jobs);
+        let old = &previous.version.jobs;
+        let new = &rollout.version.jobs;
         let mut changed = 0;
         let mut deleted = 0;
-        for (name, before) in old {
+        for (name, old_job) in old {
             match new.get(name) {
-                Some(job) if job.is_equivalent(before) => continue,
+                Some(job) if job.is_equivalent(old_job) => continue,
                 Some(_) => changed += 1,
                 None => deleted += 1,
             }
@@ -169,7 +170,8 @@ impl Runner<'_> {
         let rollout = self.rollout.borrow().clone();
         if was_replaced && rollout.has_admitted(name) {
             // What the rollout has read from the store is out of date.
-            self.begin_rollout(rollout.version.clone(), true);
+            let is_outdated = true;
+            self.begin_rollout(rollout.version.clone(), is_outdated);
         }
         self.start(name);
     }

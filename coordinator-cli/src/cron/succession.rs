@@ -18,14 +18,14 @@ pub(super) struct Succession {
     pub(super) predecessor: Predecessor,
     pub(super) departure: Departure,
     /// When the job began to wait. A reload doesn't reset this.
-    pub(super) since: Instant,
+    pub(super) waiting_since: Instant,
     /// When the job was itself retired, if it is returning.
     retired: Option<Timestamp>,
     /// Whether this member has missed a deploy. The job's own origin may have been deleted since.
     pub(super) is_outdated: bool,
     stage: Stage,
     /// The previous step, so that a wait is only logged when it begins.
-    previous: Option<Step>,
+    previous_step: Option<Step>,
 }
 
 #[derive(Clone, Copy)]
@@ -50,24 +50,25 @@ impl Succession {
     pub(super) fn new(
         predecessor: Predecessor,
         retired: Option<Timestamp>,
-        since: Instant,
+        waiting_since: Instant,
     ) -> Self {
         let departure = Departure::new(predecessor.name.clone(), predecessor.versions.clone())
             .for_successor(retired);
         Self {
             predecessor,
             departure,
-            since,
+            waiting_since,
             retired,
             is_outdated: false,
             stage: Stage::Unclaimed,
-            previous: None,
+            previous_step: None,
         }
     }
 
     /// Returns what to do after a check of the departure.
     pub(super) fn next_step(&mut self, name: &str) -> Step {
-        let has_expired = !self.predecessor.is_certain && self.since.elapsed() > MAX_ROLLOUT;
+        let has_expired =
+            !self.predecessor.is_certain && self.waiting_since.elapsed() > MAX_ROLLOUT;
         let step = match (&self.departure.progress, self.stage) {
             (Progress::HeldBy(_), _) if has_expired => Step::StartBeside,
             (Progress::HeldBy(_), _) => Step::WaitForMember,
@@ -75,7 +76,8 @@ impl Succession {
             (Progress::Gone(_), Stage::Unclaimed) => Step::Claim,
             (Progress::Gone(_), Stage::Claimed) => Step::TakeOver,
         };
-        if self.previous.replace(step) != Some(step) {
+        if self.previous_step != Some(step) {
+            self.previous_step = Some(step);
             self.log(name, step);
         }
         step
@@ -87,7 +89,7 @@ impl Succession {
             Some(winner) => {
                 *self = Self {
                     is_outdated: self.is_outdated,
-                    ..Self::new(winner, self.retired, self.since)
+                    ..Self::new(winner, self.retired, self.waiting_since)
                 }
             }
             None => self.stage = Stage::Claimed,
@@ -115,8 +117,8 @@ impl Succession {
 
     /// Returns the last due time that `job` isn't responsible for.
     pub(super) fn starts_after(&self, job: &Job, now: Timestamp) -> Timestamp {
-        if self.previous == Some(Step::StartBeside) {
-            return now - self.since.elapsed();
+        if self.previous_step == Some(Step::StartBeside) {
+            return now - self.waiting_since.elapsed();
         }
         // A run that the predecessor missed is only caught up if it is due in both versions (J5).
         let missed = self

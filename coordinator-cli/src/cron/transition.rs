@@ -60,10 +60,11 @@ impl Transition {
         for (name, predecessor) in &survey.predecessors {
             // Its successor retires it, so that a member that starts meanwhile finds the link.
             deleted.remove(&*predecessor.name);
-            let since = previous
+            let waiting_since = previous
                 .and_then(|previous| previous.successions.get(name))
-                .map_or(began, |waiting| waiting.since);
-            let mut succession = Succession::new(predecessor.clone(), survey.retired(name), since);
+                .map_or(began, |succession| succession.waiting_since);
+            let mut succession =
+                Succession::new(predecessor.clone(), survey.retired(name), waiting_since);
             succession.is_outdated = rollout.is_outdated;
             successions.insert(name.clone(), succession);
         }
@@ -119,6 +120,7 @@ impl Transition {
             }
             self.claim(&claiming).await?;
         }
+
         self.retire().await?;
         Ok(if self.departures().any(|departure| matches!(departure.progress, Progress::Ending)) {
             Wait::Poll

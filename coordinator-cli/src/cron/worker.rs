@@ -36,7 +36,7 @@ impl Worker {
     pub(super) async fn run(&self) -> anyhow::Result<()> {
         let node = self.supervisor.node();
         let name = &self.job.name;
-        let mut logged = String::new();
+        let mut logged_error = String::new();
         let mut failing_since = None;
         let mut has_alerted = false;
         // Boxing the futures keeps idle workers small.
@@ -49,8 +49,8 @@ impl Worker {
             };
             let (delay, error) = match admitted {
                 Err(error) => (RETRY_DELAY, format!("{error:#}")),
-                Ok(time) => match self
-                    .schedule(time)
+                Ok(starts_after) => match self
+                    .schedule(starts_after)
                     .run(|run| self.execute(run).boxed())
                     .instrument(schedule_span(name))
                     .await
@@ -66,12 +66,13 @@ impl Worker {
             // A reload during a short outage isn't worth an alert.
             let has_lasted =
                 failing_since.get_or_insert_with(Instant::now).elapsed() >= self.supervisor.ttl();
-            if has_lasted && !std::mem::replace(&mut has_alerted, true) {
+            if has_lasted && !has_alerted {
+                has_alerted = true;
                 self.supervisor.report_failed_start(name, &self.job.settings, &error);
             }
-            if error != logged {
+            if error != logged_error {
                 warn!("cannot schedule job `{name}`: {error}; retrying every {delay:?}");
-                logged = error;
+                logged_error = error;
             }
             tokio::select! {
                 () = node.draining() => return Ok(()),

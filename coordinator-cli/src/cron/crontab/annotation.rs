@@ -52,8 +52,8 @@ impl Annotation {
     fn take_description(&mut self, text: &str) -> Result<String> {
         let found = text.match_indices(DESCRIPTION).find_map(|(start, _)| {
             let (before, after) = (&text[..start], &text[start + DESCRIPTION.len()..]);
-            let is_key =
-                !before.contains('#') && (start == 0 || before.ends_with([' ', '\t', ',']));
+            let starts_word = start == 0 || before.ends_with([' ', '\t', ',']);
+            let is_key = starts_word && !before.contains('#');
             let value = after.trim_start().strip_prefix('=')?.trim_start();
             is_key.then_some((before, value))
         });
@@ -111,7 +111,11 @@ fn name(text: &str) -> Result<String> {
 }
 
 fn flag(text: &str) -> Result<bool> {
-    Ok(text.is_empty() || text.parse().ok().context("expected true or false")?)
+    // The key alone turns the setting on.
+    if text.is_empty() {
+        return Ok(true);
+    }
+    text.parse().ok().context("expected true or false")
 }
 
 fn duration(text: &str) -> Result<Duration> {

@@ -62,8 +62,11 @@ impl<'a> Line<'a> {
                 Ok(Self::Job { command, .. }) if is_remark(command) => Self::Prose,
                 Ok(Self::Job { fields, command }) => {
                     let time = time_of(&fields);
-                    Calendar::new(&time, "UTC")
-                        .map_or(Self::Prose, |_| Self::Disabled { time, command })
+                    if Calendar::new(&time, "UTC").is_ok() {
+                        Self::Disabled { time, command }
+                    } else {
+                        Self::Prose
+                    }
                 }
                 _ => Self::Comment,
             },
@@ -71,7 +74,8 @@ impl<'a> Line<'a> {
     }
 
     fn variable(text: &'a str) -> Result<Self> {
-        ensure!(split_word(text).0 != "export", "crontabs don't use `export`; write NAME=value");
+        let (first_word, _) = split_word(text);
+        ensure!(first_word != "export", "crontabs don't use `export`; write NAME=value");
         let (name, value) = text
             .split_once('=')
             .and_then(|(name, value)| Some((unquote(name.trim())?, value.trim())))
@@ -85,7 +89,10 @@ impl<'a> Line<'a> {
     fn job(text: &'a str) -> Result<Self> {
         let mut fields: Vec<_> = text.split_whitespace().take(8).collect();
         fields.truncate(count_fields(&fields)?);
-        let command = fields.iter().fold(text, |rest, _| split_word(rest).1);
+        let mut command = text;
+        for _ in &fields {
+            (_, command) = split_word(command);
+        }
         ensure!(
             !command.split(" #").skip(1).any(|comment| annotation(comment).is_some()),
             "move the `# coordinator:` comment to its own line above the job"
@@ -97,10 +104,11 @@ impl<'a> Line<'a> {
 /// Returns whether the text after a time explains it, as in `@daily because of billing`. Looking for
 /// the program instead could give a job different names on different machines.
 fn is_remark(text: &str) -> bool {
-    let first = split_word(text).0.to_lowercase();
+    let (first_word, _) = split_word(text);
+    let first_word = first_word.to_lowercase();
     // A shell loop has a semicolon.
-    let is_preposition = matches!(&*first, "at" | "for" | "until") && !text.contains(';');
-    text.is_empty() || is_preposition || REMARK_WORDS.split(' ').any(|word| word == first)
+    let is_preposition = matches!(&*first_word, "at" | "for" | "until") && !text.contains(';');
+    text.is_empty() || is_preposition || REMARK_WORDS.split(' ').any(|word| word == first_word)
 }
 
 /// Splits off the first word and the whitespace after it.

@@ -95,12 +95,13 @@ fn precedes_job(value: &str) -> bool {
 
 /// Detects an unescaped `%` in a date format, a URL or a quoted string.
 fn is_truncated(job: &Job) -> bool {
-    let last = job.command.words().pop().unwrap_or_default();
-    let is_open = |quote| last.matches(quote).count() % 2 == 1 && !last.ends_with(['"', '\'']);
-    let just_opened = matches!(last.trim_start_matches('+'), "\"" | "'");
+    let last_word = job.command.words().pop().unwrap_or_default();
+    let is_open =
+        |quote| last_word.matches(quote).count() % 2 == 1 && !last_word.ends_with(['"', '\'']);
+    let just_opened = matches!(last_word.trim_start_matches('+'), "\"" | "'");
     let in_quotes = is_open('"') || is_open('\'') || just_opened;
-    let in_date_format = last.ends_with('+');
-    let in_url = last.contains("://");
+    let in_date_format = last_word.ends_with('+');
+    let in_url = last_word.contains("://");
     let has_percent_sign = !job.command.input.is_empty();
     has_percent_sign && (in_date_format || in_url || in_quotes)
 }

@@ -53,10 +53,10 @@ pub(super) fn parse(text: &str, defaults: &ScheduleOptions, has_user_column: boo
         zone: None,
         annotation: None,
         disabled: None,
-        doubts: Vec::new(),
+        pending_warnings: Vec::new(),
         jobs: BTreeMap::new(),
         diagnostics: BTreeSet::new(),
-        warned: BTreeSet::new(),
+        warned_once: BTreeSet::new(),
     };
     for line in text.lines() {
         parser.line += 1;
@@ -83,10 +83,10 @@ struct Parser<'a> {
     annotation: Option<Annotation>,
     disabled: Option<DisabledJob>,
     /// Warnings about ignored settings, by line. They only apply if a job follows directly.
-    doubts: Vec<(usize, &'static str)>,
+    pending_warnings: Vec<(usize, &'static str)>,
     jobs: BTreeMap<String, Job>,
     diagnostics: BTreeSet<Diagnostic>,
-    warned: BTreeSet<String>,
+    warned_once: BTreeSet<String>,
 }
 
 /// A commented-out job, and the settings above it.
@@ -102,10 +102,10 @@ impl Parser<'_> {
             Line::Comment => {}
             Line::Blank => {
                 self.reject_unused_annotation();
-                self.doubts.clear();
+                self.pending_warnings.clear();
                 self.disabled = None;
             }
-            Line::NearMiss => self.doubts.push((self.line, NEAR_MISS)),
+            Line::NearMiss => self.pending_warnings.push((self.line, NEAR_MISS)),
             Line::Prose => {
                 if let Some(annotation) = &mut self.annotation {
                     annotation.was_ignored = true;
@@ -129,11 +129,11 @@ impl Parser<'_> {
             }
             Line::Job { fields, command } => {
                 let disabled_name = self.adopt_disabled(&time_of(&fields), command);
-                for (line, doubt) in self.doubts.drain(..) {
+                for (line, message) in self.pending_warnings.drain(..) {
                     self.diagnostics.insert(Diagnostic {
                         line,
                         severity: Severity::Warning,
-                        message: doubt.into(),
+                        message: message.into(),
                     });
                 }
                 let job = self.job(&fields, command, disabled_name)?;
@@ -157,19 +157,19 @@ impl Parser<'_> {
             }
             _ => false,
         };
-        match (is_same_job, self.annotation.is_some()) {
-            (false, true) => None,
-            (true, false) => {
-                self.doubts.push((annotation.line, ADOPTED));
-                annotation.was_ignored = true;
-                self.annotation = Some(annotation);
-                None
-            }
-            (true, true) | (false, false) => {
-                self.doubts.push((annotation.line, ABOVE_DISABLED));
-                annotation.name
-            }
+
+        let has_own_annotation = self.annotation.is_some();
+        if has_own_annotation && !is_same_job {
+            return None;
         }
+        if is_same_job && !has_own_annotation {
+            self.pending_warnings.push((annotation.line, ADOPTED));
+            annotation.was_ignored = true;
+            self.annotation = Some(annotation);
+            return None;
+        }
+        self.pending_warnings.push((annotation.line, ABOVE_DISABLED));
+        annotation.name
     }
 
     fn set_variable(&mut self, name: &str, value: &str) -> Result<()> {
@@ -260,25 +260,26 @@ impl Parser<'_> {
     /// Disambiguating with a suffix would rename the existing job when a second line is added.
     /// During a rolling deploy, it would then run under both names.
     fn add(&mut self, job: Job) -> Result<()> {
-        let Some(first) = self.jobs.get_mut(&job.name) else {
+        let Some(existing) = self.jobs.get_mut(&job.name) else {
             self.jobs.insert(job.name.clone(), job);
             return Ok(());
         };
-        let line = first.lines[0];
+        let line = existing.lines[0];
         ensure!(
-            first.command.words() == job.command.words()
-                && first.command.input == job.command.input,
+            existing.command.words() == job.command.words()
+                && existing.command.input == job.command.input,
             "the job on line {line} is already named `{}`; choose another name",
             job.name
         );
         ensure!(
-            first.variables == job.variables && first.settings == job.settings,
+            existing.variables == job.variables && existing.settings == job.settings,
             "line {line} has the same command with different variables or settings; {NAME_ADVICE}"
         );
-        let is_duplicate = job.times.is_subset(&first.times);
-        first.lines.extend(job.lines);
-        first.times.extend(job.times);
-        Calendar::new(&first.expression(), &first.settings.time_zone)?;
+
+        let is_duplicate = job.times.is_subset(&existing.times);
+        existing.lines.extend(job.lines);
+        existing.times.extend(job.times);
+        Calendar::new(&existing.expression(), &existing.settings.time_zone)?;
         if is_duplicate {
             self.warn(format!(
                 "this repeats the job on line {line}, which only runs once; {NAME_ADVICE}"
@@ -321,7 +322,7 @@ impl Parser<'_> {
     }
 
     fn warn_once(&mut self, message: &str) {
-        if self.warned.insert(message.into()) {
+        if self.warned_once.insert(message.into()) {
             self.warn(message.into());
         }
     }
