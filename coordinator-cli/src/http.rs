@@ -42,17 +42,17 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 pub(crate) async fn serve(mut listener: TcpListener, routes: Router) -> Infallible {
     let limit = connection_limit();
-    let mut open = Vec::<Connection>::new();
+    let mut connections = Vec::<Connection>::new();
     loop {
         // Unlike tokio's method, axum's retries after an error.
         let (stream, _) = Listener::accept(&mut listener).await;
-        open.retain(|connection| !connection.task.is_finished());
-        if open.len() >= limit {
+        connections.retain(|connection| !connection.task.is_finished());
+        if connections.len() >= limit {
             // Spare the newer half, whose requests may still be on their way.
-            let idle = open[..limit / 2].iter().position(Connection::is_idle);
-            open.remove(idle.unwrap_or(0)).close().await;
+            let idle = connections[..limit / 2].iter().position(Connection::is_idle);
+            connections.remove(idle.unwrap_or(0)).close().await;
         }
-        open.push(Connection::start(stream, routes.clone()));
+        connections.push(Connection::start(stream, routes.clone()));
         // Let the connection read its request, and the member renew its leases.
         yield_now().await;
     }

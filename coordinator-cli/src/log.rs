@@ -94,14 +94,14 @@ pub(crate) fn without_secrets(text: &str) -> String {
         // Also match just the credentials, since the URL's path may have been parsed as a shard
         // number.
         let login = url.rfind('@').map_or(&*url, |end| &url[..=end]);
-        let hidden = without_passwords(&url);
-        text = text.replace(&url, &hidden).replace(login, &without_passwords(login));
+        let redacted = without_passwords(&url);
+        text = text.replace(&url, &redacted).replace(login, &without_passwords(login));
 
         // Errors truncate long names, possibly in the middle of the password.
         for (end, _) in url.char_indices().take(MAX_QUOTED_CHARS + 1).skip(1) {
             let start = &url[..end];
-            if !hidden.starts_with(start) {
-                text = text.replace(&format!("{start}…"), &hidden);
+            if !redacted.starts_with(start) {
+                text = text.replace(&format!("{start}…"), &redacted);
             }
         }
     }
@@ -138,22 +138,33 @@ pub(crate) fn escaped(text: &str) -> String {
 
 /// Writes log lines on a separate thread, so a full pipe can't block renewals or signal handling.
 struct Lines {
-    queue: SyncSender<(String, Sender<()>)>,
-    /// The start of the current second, and the time spent waiting since then.
-    waited: Mutex<(Instant, Duration)>,
+    queue: SyncSender<QueuedLine>,
+    wait_budget: Mutex<WaitBudget>,
+}
+
+struct QueuedLine {
+    text: String,
+    /// Dropping this tells the caller that the line has been written.
+    _written: Sender<()>,
+}
+
+/// How long callers have waited for stderr in the current second.
+struct WaitBudget {
+    since: Instant,
+    spent: Duration,
 }
 
 impl Lines {
     fn start() -> Self {
-        let (queue, lines) = sync_channel(MAX_QUEUED_LINES);
-        let this = Self { queue, waited: Mutex::new((Instant::now(), Duration::ZERO)) };
+        let (queue, lines) = sync_channel::<QueuedLine>(MAX_QUEUED_LINES);
+        let wait_budget = Mutex::new(WaitBudget { since: Instant::now(), spent: Duration::ZERO });
         std::thread::spawn(move || {
-            for (line, _written) in lines {
-                stderr().write_all(line.as_bytes()).ok();
+            for line in lines {
+                stderr().write_all(line.text.as_bytes()).ok();
                 UNWRITTEN_LINES.fetch_sub(1, Ordering::SeqCst);
             }
         });
-        this
+        Self { queue, wait_budget }
     }
 
     /// Queues a line and waits briefly, so that the line normally appears before the program prints
@@ -161,18 +172,17 @@ impl Lines {
     fn write(&self, line: String) {
         let is_stuck = UNWRITTEN_LINES.fetch_add(1, Ordering::SeqCst) > 0;
         let (written, wait) = channel();
-        if self.queue.try_send((line, written)).is_err() {
+        if self.queue.try_send(QueuedLine { text: line, _written: written }).is_err() {
             UNWRITTEN_LINES.fetch_sub(1, Ordering::SeqCst);
         } else if !is_stuck {
-            let mut waited = self.waited.lock().unwrap_or_else(PoisonError::into_inner);
-            let (since, total) = &mut *waited;
+            let mut budget = self.wait_budget.lock().unwrap_or_else(PoisonError::into_inner);
             let now = Instant::now();
-            if now - *since > Duration::from_secs(1) {
-                *since = now;
-                *total = Duration::ZERO;
+            if now - budget.since > Duration::from_secs(1) {
+                budget.since = now;
+                budget.spent = Duration::ZERO;
             }
-            wait.recv_timeout(MAX_WAIT.saturating_sub(*total)).ok();
-            *total += now.elapsed();
+            wait.recv_timeout(MAX_WAIT.saturating_sub(budget.spent)).ok();
+            budget.spent += now.elapsed();
         }
     }
 }

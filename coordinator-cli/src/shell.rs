@@ -66,12 +66,14 @@ pub(crate) fn parse<P: clap::Parser>() -> P {
             let arranged = crate::help::arrange(P::command()).try_get_matches();
             arranged.err().unwrap_or(error).exit();
         }
+
         for kind in [InvalidArg, InvalidSubcommand, InvalidValue] {
-            if let Some(ContextValue::String(text)) = error.get(kind)
-                && let hidden = crate::log::escaped(&redacted(kind, text))
-                && hidden != *text
-            {
-                error.insert(kind, ContextValue::String(hidden));
+            let Some(ContextValue::String(text)) = error.get(kind) else {
+                continue;
+            };
+            let sanitized = crate::log::escaped(&redacted(kind, text));
+            if sanitized != *text {
+                error.insert(kind, ContextValue::String(sanitized));
                 error.remove(Suggested);
             }
         }

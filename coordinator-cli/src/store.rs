@@ -18,7 +18,7 @@ use crate::target::{Access, Target, Writes};
 use crate::{promise, values};
 
 /// The number of older members that a message names.
-const LISTED: usize = 5;
+const MAX_LISTED_MEMBERS: usize = 5;
 
 /// Show the store's quarantine and settings, or change the settings
 ///
@@ -182,8 +182,8 @@ impl Connection {
             return Ok(None);
         };
         let mut older = versions::older_members(&members.snapshot(&self.group).await?);
-        if older.len() > LISTED {
-            let more = older.split_off(LISTED).len();
+        if older.len() > MAX_LISTED_MEMBERS {
+            let more = older.split_off(MAX_LISTED_MEMBERS).len();
             older.push(format!("and {more} more"));
         }
         Ok((!older.is_empty()).then(|| older.join(", ")))

@@ -32,12 +32,7 @@ impl StoreKind {
             "sqlite" | "sqlite3" | "sqlite+aiosqlite" | "sqlite+pysqlite" => Self::Sqlite,
             _ if is_postgres(scheme) => Self::Postgres,
             _ if url.split_once('=').is_some_and(|(name, _)| is_keyword(name)) => Self::Postgres,
-            _ if scheme.starts_with("redis")
-                || scheme.starts_with("valkey")
-                || scheme == "unix" =>
-            {
-                Self::Redis
-            }
+            _ if is_redis(scheme) => Self::Redis,
             _ => return Err(bad_url(only_scheme(url))),
         })
     }
@@ -51,6 +46,10 @@ fn is_mysql(scheme: &str) -> bool {
 fn is_postgres(scheme: &str) -> bool {
     let without_driver = scheme.split('+').next().unwrap_or_default();
     matches!(without_driver, "postgres" | "postgresql" | "postgis" | "pgsql")
+}
+
+fn is_redis(scheme: &str) -> bool {
+    scheme.starts_with("redis") || scheme.starts_with("valkey") || scheme == "unix"
 }
 
 /// A URL that doesn't belong to any supported store.

@@ -124,7 +124,8 @@ impl Target {
         loop {
             match attempt().await {
                 Err(error) if is_transient(&error) && !self.wait_left().is_zero() => {
-                    if !std::mem::replace(&mut is_logged, true) {
+                    if !is_logged {
+                        is_logged = true;
                         info!("waiting for the store: {}", failure::message(&error));
                     }
                     tokio::time::sleep(RETRY_DELAY.min(self.wait_left())).await;
@@ -163,6 +164,7 @@ impl Target {
                 path.display()
             );
         }
+
         // Creating the file would lock in its owner and `max_ttl` before the application can set
         // them.
         let reads_empty_store =
@@ -170,8 +172,8 @@ impl Target {
                 && is_unused(path);
         if is_missing && self.backend.is_some() {
             // Report the missing file. Otherwise, a mistyped path would look like an idle fleet.
-            let action =
-                if reads_empty_store || writes != Writes::Allowed { "" } else { "; creating it" };
+            let creates_file = !reads_empty_store && writes == Writes::Allowed;
+            let action = if creates_file { "; creating it" } else { "" };
             info!("`{}` does not exist{action}", path.display());
         }
         if reads_empty_store {
@@ -271,15 +273,17 @@ async fn connect_to_postgres(url: &str, access: Access, writes: Writes) -> anyho
         Access::Release => config.direct(false).migrate(false),
     };
     let config = postgres::__private::defer_warm_up(config);
+
     // `watch` and `serve` delete expired messages if the URL asks for that and the server allows it.
     let cleans_log = config.cleanup && config.spill == postgres::Spill::Always;
-    if (access, writes) == (Access::Follow, Writes::Never) && cleans_log {
+    if access == Access::Follow && writes == Writes::Never && cleans_log {
         match PostgresBackend::connect(config.clone()).await {
             Err(postgres::ConnectError::ReadOnly { .. }) => {}
             Err(error) if !error.is_transient() => {}
             connected => return Ok(connected?.into()),
         }
     }
+
     let config = match writes {
         Writes::Allowed => config,
         Writes::Later => postgres::__private::read_only(config),
@@ -370,7 +374,7 @@ async fn connect_to_mysql(url: &str, access: Access, writes: Writes) -> anyhow::
 /// Returns whether the file is empty, or is missing from an existing directory.
 fn is_unused(file: &Path) -> bool {
     match file.metadata() {
-        Ok(found) => found.is_file() && found.len() == 0,
+        Ok(metadata) => metadata.is_file() && metadata.len() == 0,
         Err(error) => {
             let folder = file.with_file_name(".");
             error.kind() == ErrorKind::NotFound && folder.is_dir()
@@ -390,6 +394,7 @@ fn local_url() -> anyhow::Result<String> {
         .or_else(|| Some(env::home_dir()?.join(".local/state")))
         .with_context(|| format!("cannot find a home directory for the default store; {ADVICE}"))?
         .join("coordinator");
+
     let mut builder = DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
@@ -397,6 +402,7 @@ fn local_url() -> anyhow::Result<String> {
         .recursive(true)
         .create(&folder)
         .map_err(|error| anyhow!("cannot create {}: {error}; {ADVICE}", folder.display()))?;
+
     let file = folder.join("coordinator.db").display().to_string();
     let url = format!("sqlite:{}", file.replace('%', "%25").replace('?', "%3F"));
     // Log this even with --quiet, or a server with a missing URL would silently elect itself leader.

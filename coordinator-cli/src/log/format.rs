@@ -38,7 +38,8 @@ impl Format {
     }
 
     fn inherited() -> Self {
-        Self::from_str(&env::var(VARIABLE).unwrap_or_default(), true).unwrap_or(Self::Text)
+        let ignore_case = true;
+        Self::from_str(&env::var(VARIABLE).unwrap_or_default(), ignore_case).unwrap_or(Self::Text)
     }
 }
 

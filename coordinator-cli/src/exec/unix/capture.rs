@@ -96,8 +96,10 @@ impl Capture {
                 continue;
             }
             for &byte in bytes {
-                let starts_character = byte.leading_ones() != 1 || line.len() > MAX_LINE_BYTES + 3;
-                if line.len() >= MAX_LINE_BYTES && starts_character && byte != b'\n' {
+                // Don't split a UTF-8 character, which has at most three continuation bytes.
+                let is_continuation = byte.leading_ones() == 1;
+                let can_split = !is_continuation || line.len() > MAX_LINE_BYTES + 3;
+                if line.len() >= MAX_LINE_BYTES && can_split && byte != b'\n' {
                     self.write_line(&mut line, &mut target);
                 }
                 line.push(byte);

@@ -67,6 +67,7 @@ pub(crate) async fn request_checkpoint(
         size <= MAX_POSITION_BYTES,
         "the position is {size} bytes; the limit is {MAX_POSITION_BYTES}"
     );
+
     let request = Request { work, save };
     let exchange = async {
         let mut stream = connect(socket.as_ref())?;

@@ -24,10 +24,9 @@ pub(super) type Variables = BTreeMap<&'static str, String>;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     Whole,
-    /// A due time and attempt number.
-    Due(Timestamp, u32),
-    Shard(u16, NonZeroU16),
-    Part(u16, NonZeroU16),
+    Run { due: Timestamp, attempt: u32 },
+    Shard { number: u16, count: NonZeroU16 },
+    Dense { index: u16, count: NonZeroU16 },
 }
 
 pub(super) struct Grant {
@@ -42,7 +41,7 @@ enum ShardGuard {
     /// [`Guards`] has a weak reference to this shard, to serve its checkpoint.
     Fixed(Arc<OwnedShard>),
     Dense {
-        _part: DenseShard,
+        _shard: DenseShard,
     },
 }
 
@@ -56,18 +55,18 @@ impl From<OwnedShard> for Grant {
     fn from(shard: OwnedShard) -> Self {
         Self {
             lease: shard.view(),
-            subject: Subject::Shard(shard.id().get(), shard.count()),
+            subject: Subject::Shard { number: shard.id().get(), count: shard.count() },
             guard: Some(ShardGuard::Fixed(Arc::new(shard))),
         }
     }
 }
 
 impl From<DenseShard> for Grant {
-    fn from(part: DenseShard) -> Self {
+    fn from(shard: DenseShard) -> Self {
         Self {
-            lease: part.view(),
-            subject: Subject::Part(part.index(), part.count()),
-            guard: Some(ShardGuard::Dense { _part: part }),
+            lease: shard.view(),
+            subject: Subject::Dense { index: shard.index(), count: shard.count() },
+            guard: Some(ShardGuard::Dense { _shard: shard }),
         }
     }
 }
@@ -87,19 +86,19 @@ struct Revocation {
 #[derive(Default)]
 struct LastScan {
     /// The signal count at the start of the scan. This is a mutex because a `&Holding` must be `Send`.
-    signals: Mutex<Option<u64>>,
+    signal_count: Mutex<Option<u64>>,
 }
 
 impl LastScan {
     /// Returns whether nothing has been signaled since the scan.
-    fn is_current(&self, signals: Option<u64>) -> bool {
-        signals.is_some() && signals == *self.lock()
+    fn is_current(&self, signal_count: Option<u64>) -> bool {
+        signal_count.is_some() && signal_count == *self.lock()
     }
 
-    /// Records a scan. Read `signals` before scanning, so that a signal during the scan causes
+    /// Records a scan. Read the count before scanning, so that a signal during the scan causes
     /// another one.
-    fn record(&self, signals: Option<u64>) {
-        *self.lock() = signals;
+    fn record(&self, signal_count: Option<u64>) {
+        *self.lock() = signal_count;
     }
 
     /// Makes the next poll scan again.
@@ -108,7 +107,7 @@ impl LastScan {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<u64>> {
-        self.signals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.signal_count.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -133,7 +132,8 @@ pub(super) struct Holding {
 impl Holding {
     /// Tracks a single lease. The caller keeps its guard.
     pub(super) fn of(lease: LeaseView, subject: Subject) -> Self {
-        let mut holding = Self::fed_by(mpsc::unbounded_channel().1);
+        let (_, no_arrivals) = mpsc::unbounded_channel();
+        let mut holding = Self::fed_by(no_arrivals);
         holding.add(Grant { lease, subject, guard: None });
         holding
     }
@@ -186,9 +186,9 @@ impl Holding {
             changed = true;
         }
 
-        let signals = self.signals();
-        if !self.drain_scan.is_current(signals) {
-            self.drain_scan.record(signals);
+        let signal_count = self.signal_count();
+        if !self.drain_scan.is_current(signal_count) {
+            self.drain_scan.record(signal_count);
             self.grants.sort_by_key(|grant| grant.subject);
             let grants: Vec<Grant> =
                 self.grants.extract_if(.., |grant| grant.is_draining()).collect();
@@ -222,8 +222,8 @@ impl Holding {
 
     /// Returns the shortest remaining trust window, or `None` if there are no grants.
     pub(super) fn trust_left(&self) -> Option<Duration> {
-        let signals = self.signals();
-        if self.loss_scan.is_current(signals) {
+        let signal_count = self.signal_count();
+        if self.loss_scan.is_current(signal_count) {
             // No shard has been lost, so they all have the same trust window.
             return Some(self.first_lease()?.trust_left());
         }
@@ -233,7 +233,7 @@ impl Holding {
             // The first grant may not be the lost one, so it can't stand for the others.
             self.loss_scan.invalidate();
         } else {
-            self.loss_scan.record(signals);
+            self.loss_scan.record(signal_count);
         }
         Some(shortest)
     }
@@ -244,7 +244,7 @@ impl Holding {
 
     /// Returns one of the leases, if they are shards or items.
     pub(super) fn first_shard(&self) -> Option<&LeaseView> {
-        self.signals().and(self.first_lease())
+        self.signal_count().and(self.first_lease())
     }
 
     /// Restarts the stall timer of every grant.
@@ -272,15 +272,15 @@ impl Holding {
         variables.insert("COORDINATOR_REVISION", self.revision.to_string());
         match self.last_subject() {
             None | Some(Subject::Whole) => {}
-            Some(Subject::Due(due, attempt)) => {
+            Some(Subject::Run { due, attempt }) => {
                 variables.insert("COORDINATOR_DUE", due.to_string());
                 variables.insert("COORDINATOR_ATTEMPT", attempt.to_string());
             }
-            Some(Subject::Shard(_, count)) => {
+            Some(Subject::Shard { count, .. }) => {
                 variables.insert("COORDINATOR_SHARDS", self.numbers().join(","));
                 variables.insert("COORDINATOR_COUNT", count.to_string());
             }
-            Some(Subject::Part(_, count)) => {
+            Some(Subject::Dense { count, .. }) => {
                 variables.insert("COORDINATOR_INDEX", self.numbers().concat());
                 variables.insert("COORDINATOR_COUNT", count.to_string());
             }
@@ -289,11 +289,11 @@ impl Holding {
     }
 
     /// Describes this member's assignment for logging.
-    pub(super) fn share(&self) -> Option<String> {
+    pub(super) fn describe_assignment(&self) -> Option<String> {
         match (self.last_subject()?, self.numbers().len()) {
-            (Subject::Whole | Subject::Due(..), _) | (Subject::Part(..), 0) => None,
-            (Subject::Shard(_, count), held) => Some(format!("{held} of {count} shards")),
-            (Subject::Part(index, count), _) => Some(format!("index {index} of {count}")),
+            (Subject::Whole | Subject::Run { .. }, _) | (Subject::Dense { .. }, 0) => None,
+            (Subject::Shard { count, .. }, held) => Some(format!("{held} of {count} shards")),
+            (Subject::Dense { index, count }, _) => Some(format!("index {index} of {count}")),
         }
     }
 
@@ -302,8 +302,9 @@ impl Holding {
         self.grants
             .iter()
             .filter_map(|grant| match grant.subject {
-                Subject::Shard(number, _) | Subject::Part(number, _) => Some(number),
-                Subject::Whole | Subject::Due(..) => None,
+                Subject::Shard { number, .. } => Some(number),
+                Subject::Dense { index, .. } => Some(index),
+                Subject::Whole | Subject::Run { .. } => None,
             })
             .collect()
     }
@@ -337,7 +338,7 @@ impl Holding {
     }
 
     /// Returns the keyspace's signal count, or `None` if no shard is held.
-    fn signals(&self) -> Option<u64> {
+    fn signal_count(&self) -> Option<u64> {
         shard_signals(self.first_lease()?)
     }
 }

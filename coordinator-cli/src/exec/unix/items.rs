@@ -99,13 +99,13 @@ impl Lister {
     async fn list(self: Arc<Self>) -> anyhow::Result<Vec<String>> {
         let list = self.source.read(&self.releaser).await?;
         let warning = list.first_error.as_ref().map(failure::message);
-        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
-        if warning != *last
+        let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        if warning != *last_warning
             && let Some(warning) = &warning
         {
             warn!("skipping invalid names from --items-command, starting with {warning}");
         }
-        *last = warning;
+        *last_warning = warning;
         Ok(list.names.into_iter().collect())
     }
 }
@@ -135,6 +135,7 @@ async fn run_programs(
             }
         }
     }
+
     drop(arrivals);
     // After an error, the remaining programs still get to stop gracefully.
     drop(supervisor.node.shutdown().now_or_never());

@@ -15,16 +15,19 @@ use tracing::info;
 use crate::exec::profile::ProfileOptions;
 use crate::exec::settings::MemberOptions;
 use crate::failure::Failure;
+use crate::store_status;
 use crate::target::{Access, Target};
 
 /// The inode number that Linux reserves for the host's PID namespace.
 const HOST_PID_NAMESPACE: u64 = 0xEFFF_FFFC;
+/// How long joining can take before the wait is logged.
+const SLOW_JOIN: Duration = Duration::from_secs(3);
 
 /// What a member runs.
 #[derive(PartialEq, Eq)]
 pub(crate) enum Role {
-    /// One program with this name, for as long as the member is needed, under these leases.
-    Program(String, ProfileOptions, EarlyStop),
+    /// One program, for as long as the member is needed.
+    Program { name: String, profile: ProfileOptions, early_stop: EarlyStop },
     /// One program, once, without joining the group.
     Lock,
     /// The jobs of a crontab. Signals aren't forwarded to them.
@@ -34,7 +37,7 @@ pub(crate) enum Role {
 impl Role {
     pub(crate) fn metadata(&self) -> Vec<(&'static str, String)> {
         let (command, program) = match self {
-            Self::Program(program, ..) => ("exec", program.as_str()),
+            Self::Program { name, .. } => ("exec", name.as_str()),
             Self::Cron => ("cron", "cron"),
             Self::Lock => ("exec", "lock"),
         };
@@ -73,16 +76,18 @@ pub(super) async fn join(
         for (key, value) in role.metadata() {
             builder = builder.metadata(key, value);
         }
-        let mut leases = EarlyStop::Leases;
-        if let Role::Program(_, profile, held) = role {
-            builder = profile.apply(builder);
-            leases = *held;
-        }
+        let early_stop = match role {
+            Role::Program { profile, early_stop, .. } => {
+                builder = profile.apply(builder);
+                *early_stop
+            }
+            Role::Lock | Role::Cron => EarlyStop::Leases,
+        };
         // Leases can be handed off during a quarantine (I9), but shards can't.
-        if leases == EarlyStop::Leases {
+        if early_stop == EarlyStop::Leases {
             builder = start_in_quarantine(builder);
         }
-        start(stop_early(builder, leases), max_ttl)
+        start(stop_early(builder, early_stop), max_ttl)
     };
     let node = Box::pin(target.retry(attempt)).await?;
     Ok((node, backend))
@@ -90,7 +95,7 @@ pub(super) async fn join(
 
 fn check_ttl(ttl: Duration, max_ttl: Duration) -> anyhow::Result<()> {
     let hint = if ttl > max_ttl {
-        let seconds = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
+        let seconds = store_status::seconds(ttl);
         format!(
             "; to raise the limit, upgrade every process, set `max_ttl_seconds={seconds}` in every \
              store URL, and then run `coordinator store max-ttl {seconds}s`"
@@ -120,8 +125,7 @@ fn default_name() -> nix::Result<String> {
 
 async fn start(builder: NodeBuilder, max_ttl: Duration) -> anyhow::Result<Node> {
     let mut start = pin!(builder.start());
-    let started = tokio::time::timeout(Duration::from_secs(3), &mut start).await;
-    let started = if let Ok(started) = started {
+    let started = if let Ok(started) = tokio::time::timeout(SLOW_JOIN, &mut start).await {
         started
     } else {
         info!(

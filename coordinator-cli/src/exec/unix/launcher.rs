@@ -192,7 +192,8 @@ impl Launch {
 
 fn report(error: &anyhow::Error, file: Option<PathBuf>) {
     let reason = format!("{error:#}");
-    if file.is_none_or(|file| fs::write(file, &reason).is_err()) {
+    let is_written = file.is_some_and(|file| fs::write(file, &reason).is_ok());
+    if !is_written {
         crate::log::print_line(&reason);
     }
 }
@@ -210,9 +211,12 @@ fn explain(program: &OsStr, error: &io::Error) -> anyhow::Error {
 
 /// Returns the path on a script's `#!` line.
 fn interpreter(program: &OsStr) -> Option<String> {
+    /// Linux reads no more of the line than this.
+    const MAX_LINE_BYTES: u64 = 256;
+
     let script = File::open(candidates(program)?.first()?).ok()?;
     let mut line = String::new();
-    BufReader::new(script.take(256)).read_line(&mut line).ok()?;
+    BufReader::new(script.take(MAX_LINE_BYTES)).read_line(&mut line).ok()?;
     line.strip_prefix("#!")?.split([' ', '\t', '\n']).find(|word| !word.is_empty()).map(Into::into)
 }
 

@@ -57,7 +57,7 @@ impl LockMode<'_> {
                 return Err(error).context(Failure::NoStore);
             }
             Err(AcquireError::Rejected { source, .. })
-                if matches!(self.request, LockRequest::Permit(..)) =>
+                if matches!(self.request, LockRequest::Permit { .. }) =>
             {
                 return Err(anyhow!(source).context(format!("cannot acquire {}", self.request)));
             }
@@ -80,15 +80,15 @@ impl LockMode<'_> {
 
     async fn acquire(&self) -> Attempt<'_> {
         let began = Instant::now();
-        let first = tokio::select! {
+        let guard = tokio::select! {
             biased;
             attempt = self.first_response(began) => attempt?,
             never = self.log_unconfirmed_holder() => match never {},
         };
-        match first {
-            None if !self.time_left(began).is_zero() => {}
-            guard => return Ok(guard),
+        if guard.is_some() || self.time_left(began).is_zero() {
+            return Ok(guard);
         }
+
         // Look up the holder concurrently, so that logging can't delay acquiring the lock.
         let log_holder = async {
             info!("{}", self.request.waiting(self.holders().await.as_deref()));

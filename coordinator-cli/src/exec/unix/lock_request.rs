@@ -19,7 +19,10 @@ pub(super) enum LockRequest<'a> {
     One(&'a str),
     /// Two or more locks, in the order of their flags.
     Several(&'a [String]),
-    Permit(&'a str, Limit),
+    Permit {
+        name: &'a str,
+        limit: Limit,
+    },
     Read(&'a str),
     Write(&'a str),
 }
@@ -27,13 +30,13 @@ pub(super) enum LockRequest<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct Limit {
     permits: u16,
-    allows_others: bool,
+    allows_other_limits: bool,
 }
 
 impl Limit {
     fn semaphore(self, node: &Node, name: &str) -> Semaphore {
         let semaphore = node.semaphore(name, self.permits);
-        if self.allows_others { semaphore.allow_other_limits() } else { semaphore }
+        if self.allows_other_limits { semaphore.allow_other_limits() } else { semaphore }
     }
 }
 
@@ -47,7 +50,8 @@ impl<'a> LockRequest<'a> {
         }
         Ok(if let (Some(name), Some(permits)) = (&options.semaphore, options.limit) {
             check_name("semaphore", name).context("invalid --semaphore")?;
-            Some(Self::Permit(name, Limit { permits, allows_others: options.allow_other_limits }))
+            let limit = Limit { permits, allows_other_limits: options.allow_other_limits };
+            Some(Self::Permit { name, limit })
         } else if let Some(name) = &options.read_lock {
             check_name("lock", name).context("invalid --read-lock")?;
             Some(Self::Read(name))
@@ -68,7 +72,7 @@ impl<'a> LockRequest<'a> {
         match self {
             Self::One(name) => node.lock(name).keys(),
             Self::Several(names) => node.locks(names).keys(),
-            Self::Permit(name, limit) => limit.semaphore(node, name).keys(),
+            Self::Permit { name, limit } => limit.semaphore(node, name).keys(),
             Self::Read(name) => node.rw_lock(name).read().keys(),
             Self::Write(name) => node.rw_lock(name).write().keys(),
         }
@@ -77,8 +81,12 @@ impl<'a> LockRequest<'a> {
     pub(super) async fn acquire(self, node: &Node) -> Result<Held<'a>, AcquireError> {
         Ok(match self {
             Self::One(name) => Held::One(node.lock(name).acquire().await?),
-            Self::Several(names) => Held::Several(node.locks(names).acquire().await?, names),
-            Self::Permit(name, limit) => Held::Permit(limit.semaphore(node, name).acquire().await?),
+            Self::Several(names) => {
+                Held::Several { guard: node.locks(names).acquire().await?, names }
+            }
+            Self::Permit { name, limit } => {
+                Held::Permit(limit.semaphore(node, name).acquire().await?)
+            }
             Self::Read(name) => Held::One(node.rw_lock(name).read().acquire().await?),
             Self::Write(name) => Held::One(node.rw_lock(name).write().acquire().await?),
         })
@@ -91,9 +99,9 @@ impl<'a> LockRequest<'a> {
             Self::Write(name) => node.rw_lock(name).write(),
             Self::Several(names) => {
                 let guard = node.locks(names).try_acquire().await?;
-                return Ok(guard.map(|guard| Held::Several(guard, names)));
+                return Ok(guard.map(|guard| Held::Several { guard, names }));
             }
-            Self::Permit(name, limit) => {
+            Self::Permit { name, limit } => {
                 let permit = limit.semaphore(node, name).try_acquire().await?;
                 return Ok(permit.map(Held::Permit));
             }
@@ -109,10 +117,10 @@ impl<'a> LockRequest<'a> {
             Self::Read(_) if holders.is_none() => {
                 format!("cannot acquire {self}: a writer is waiting, or it has too many readers")
             }
-            Self::Permit(name, _) if holders.is_none() => {
+            Self::Permit { name, .. } if holders.is_none() => {
                 format!("another process is ahead in the queue for semaphore `{name}`")
             }
-            Self::Permit(name, _) => {
+            Self::Permit { name, .. } => {
                 format!("semaphore `{name}` has no free permits; in use by {by}")
             }
             Self::Several(_) | Self::Read(_) | Self::Write(_) => {
@@ -126,7 +134,7 @@ impl<'a> LockRequest<'a> {
     pub(super) fn waiting(self, holders: Option<&str>) -> String {
         let verb = match self {
             Self::One(_) => "held",
-            Self::Permit(..) => "in use",
+            Self::Permit { .. } => "in use",
             Self::Several(_) | Self::Read(_) | Self::Write(_) => "blocked",
         };
         match holders {
@@ -141,7 +149,7 @@ impl fmt::Display for LockRequest<'_> {
         match self {
             Self::One(name) => write!(f, "lock `{name}`"),
             Self::Several(names) => write!(f, "locks `{}`", names.join("`, `")),
-            Self::Permit(name, _) => write!(f, "a permit from semaphore `{name}`"),
+            Self::Permit { name, .. } => write!(f, "a permit from semaphore `{name}`"),
             Self::Read(name) => write!(f, "read lock `{name}`"),
             Self::Write(name) => write!(f, "write lock `{name}`"),
         }
@@ -151,7 +159,7 @@ impl fmt::Display for LockRequest<'_> {
 /// A granted request. Dropping it releases the leases.
 pub(super) enum Held<'a> {
     One(LockGuard),
-    Several(MultiLockGuard, &'a [String]),
+    Several { guard: MultiLockGuard, names: &'a [String] },
     Permit(Permit),
 }
 
@@ -160,7 +168,7 @@ impl Held<'_> {
     pub(super) fn view(&self) -> Result<LeaseView, NotHeldError> {
         match self {
             Self::One(guard) => Ok(guard.view()),
-            Self::Several(guard, names) => guard.view_of(&names[0]),
+            Self::Several { guard, names } => guard.view_of(&names[0]),
             Self::Permit(permit) => Ok(permit.view()),
         }
     }
@@ -169,7 +177,7 @@ impl Held<'_> {
     pub(super) fn variable(&self) -> Result<(&'static str, String), NotHeldError> {
         Ok(match self {
             Self::One(guard) => (TOKENS_VARIABLE, guard.token()?.to_string()),
-            Self::Several(guard, names) => {
+            Self::Several { guard, names } => {
                 let tokens = names
                     .iter()
                     .map(|name| guard.token_of(name).map(|token| token.to_string()))

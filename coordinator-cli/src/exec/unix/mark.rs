@@ -18,7 +18,7 @@ use super::processes::{has_own_proc, is_zombie};
 pub(super) struct Mark(u64);
 
 impl Mark {
-    /// Returns a number that no real limit has, and that shells can print.
+    /// Returns a number that no real limit has, and that shells can print. Its top bits are `01`.
     pub(super) fn random() -> Self {
         Self(RandomState::new().hash_one(()) >> 2 | 1 << 62)
     }

@@ -106,7 +106,8 @@ async fn run_until_stopped(
             signal = next_stop() => signal,
             outcome = &mut work => return Ok(Exit { code: outcome?, signal: received }),
         };
-        let is_first = received.replace(signal).is_none();
+        let is_first = received.is_none();
+        received = Some(signal);
         if signal == Signal::SIGINT && is_first {
             info!("shutting down; press Ctrl-C again to force quit");
         } else if signal == Signal::SIGINT {
@@ -149,6 +150,8 @@ async fn next_stop(
         let received = signals.next().await;
         let signal = received.signal;
         let can_forward = *role != Role::Cron && shared.forwarded.receiver_count() > 0;
+        let is_finish_signal =
+            Some(signal) == finish_on || (signal == Signal::SIGUSR1 && *role == Role::Cron);
         match signal {
             Signal::SIGTERM => {
                 shared.broadcast.on_sigterm(signals.sigterm_sender());
@@ -160,9 +163,7 @@ async fn next_stop(
                 return signal;
             }
             Signal::SIGHUP if *role == Role::Cron => shared.hangup.notify_one(),
-            _ if Some(signal) == finish_on
-                || (signal == Signal::SIGUSR1 && *role == Role::Cron) =>
-            {
+            _ if is_finish_signal => {
                 info!("starting no more runs, and exiting once the current ones have finished");
                 shared.probes.retire();
                 shared.retirement.notify_one();

@@ -39,7 +39,10 @@ const MAX_COOL_DOWN: Duration = Duration::from_secs(1);
 enum Mode<'a> {
     Elect(&'a str),
     Lock(LockRequest<'a>),
-    Items(&'a str, Source),
+    Items {
+        name: &'a str,
+        source: Source,
+    },
     /// `--shards` or `--dense`.
     Shards(&'a str),
     Every {
@@ -59,7 +62,7 @@ impl<'a> Mode<'a> {
         } else if let (Some(name), Some(source)) = (&options.items, Source::of(options)) {
             check_item_set(&name.as_str().into())
                 .map_err(|error| anyhow!("invalid --items: {error}"))?;
-            Ok(Self::Items(name, source))
+            Ok(Self::Items { name, source })
         } else if let Some(name) = options.shards.as_ref().or(options.dense.as_ref()) {
             let flag = if options.count.is_some() { "--shards" } else { "--dense" };
             check_name("keyspace", name).with_context(|| format!("invalid {flag}"))?;
@@ -82,13 +85,18 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
     let role = if let Mode::Lock(_) = mode {
         Role::Lock
     } else {
-        let leases = match mode {
-            Mode::Items(..) | Mode::Shards(_) => EarlyStop::Membership,
+        let early_stop = match mode {
+            Mode::Items { .. } | Mode::Shards(_) => EarlyStop::Membership,
             Mode::Elect(_) | Mode::Lock(_) | Mode::Every { .. } => EarlyStop::Leases,
         };
-        // Omit the arguments, which may contain secrets.
-        Role::Program(options.program[0].to_string_lossy().into(), options.profile.clone(), leases)
+        Role::Program {
+            // Omit the arguments, which may contain secrets.
+            name: options.program[0].to_string_lossy().into(),
+            profile: options.profile.clone(),
+            early_stop,
+        }
     };
+
     let work = async |supervisor: &Supervisor| match mode {
         Mode::Elect(name) => elect(supervisor, options, name).await,
         Mode::Lock(request) => {
@@ -101,7 +109,7 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
             };
             lock.run(invocation(options)).await
         }
-        Mode::Items(name, source) => items::run(supervisor, options, name, source).await,
+        Mode::Items { name, source } => items::run(supervisor, options, name, source).await,
         Mode::Shards(name) => shards(supervisor, options, name).await,
         Mode::Every { name, expression } => every(supervisor, options, name, &expression).await,
     };
@@ -152,6 +160,7 @@ async fn shards(supervisor: &Supervisor, options: &Options, name: &str) -> Outco
     supervisor.track_lease("planner", name);
     let mut config = ShardConfig::from(name).drain_timeout(options.settings.stop_timeout());
     config.stall_limit = options.stall_limit;
+
     // The channel can't grow beyond the number of shards.
     let (sender, arrivals) = mpsc::unbounded_channel();
     let forward = move |grant: Grant| {
@@ -161,14 +170,15 @@ async fn shards(supervisor: &Supervisor, options: &Options, name: &str) -> Outco
         if let Some(count) = options.count {
             forward_shards(node, config.shards(count), move |shard| forward(shard.into())).await?;
         } else {
-            let work = move |part: DenseShard| {
-                forward(part.into());
+            let work = move |shard: DenseShard| {
+                forward(shard.into());
                 ready(Ok(()))
             };
             node.sharding(config).run_dense(work).await?;
         }
         anyhow::Ok(())
     };
+
     info!("{} is waiting for an assignment in keyspace `{name}`", node.id());
     let work = follow_assignment(supervisor, options, name, Holding::fed_by(arrivals));
     let outcome = tokio::try_join!(work, serve);

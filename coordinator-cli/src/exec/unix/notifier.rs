@@ -24,14 +24,14 @@ const MAX_PENDING: usize = 1_000;
 /// Commands run in the background, so that a slow one doesn't delay a job or hold its lease.
 #[derive(Clone)]
 pub(super) struct Notifier {
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// Each pending command has a receiver.
     pending: watch::Sender<()>,
 }
 
 impl Notifier {
     pub(super) fn new() -> Self {
-        Self { turns: Arc::new(Semaphore::new(MAX_CONCURRENT)), pending: watch::Sender::new(()) }
+        Self { permits: Arc::new(Semaphore::new(MAX_CONCURRENT)), pending: watch::Sender::new(()) }
     }
 
     pub(super) fn notify(&self, script: &str, schedule: &str, run: &RunEntry, will_retry: bool) {
@@ -53,13 +53,13 @@ impl Notifier {
             ("COORDINATOR_WILL_RETRY", will_retry.to_string()),
         ]);
 
-        let turns = self.turns.clone();
+        let permits = self.permits.clone();
         let pending = self.pending.subscribe();
         let schedule = schedule.to_owned();
         tokio::spawn(async move {
             let _pending = pending;
-            let turn = turns.acquire().await.ok();
-            if let Err(error) = run_command(&mut command, turn).await {
+            let permit = permits.acquire().await.ok();
+            if let Err(error) = run_command(&mut command, permit).await {
                 warn!(schedule, "the --on-failure command failed: {error:#}");
             }
         });
@@ -79,13 +79,13 @@ impl Notifier {
 
 async fn run_command(
     command: &mut std::process::Command,
-    turn: Option<SemaphorePermit<'_>>,
+    permit: Option<SemaphorePermit<'_>>,
 ) -> Result<()> {
     let mut child = Child::spawn(command)?;
     let finished = async {
         let result = wait_for_success(&mut child).await;
         // Mailers often deliver in the background. That needn't hold up other alerts.
-        drop(turn);
+        drop(permit);
         while child.has_exited() && group_exists(child.pid()) {
             sleep(POLL_INTERVAL).await;
         }

@@ -72,17 +72,21 @@ impl Probes {
 
 type Reply = (StatusCode, &'static str);
 
-fn reply(is_ok: bool, [yes, no]: [&'static str; 2]) -> Reply {
-    if is_ok { (StatusCode::OK, yes) } else { (StatusCode::SERVICE_UNAVAILABLE, no) }
-}
-
 async fn ready(State(probes): State<Arc<Probes>>) -> Reply {
     let is_ready = probes.health().is_some_and(|health| health.is_ready());
-    reply(is_ready, ["ready\n", "not ready\n"])
+    if is_ready {
+        (StatusCode::OK, "ready\n")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "not ready\n")
+    }
 }
 
 async fn leader(State(probes): State<Arc<Probes>>) -> Reply {
-    reply(probes.active.load(Ordering::Relaxed) > 0, ["leader\n", "standby\n"])
+    if probes.active.load(Ordering::Relaxed) > 0 {
+        (StatusCode::OK, "leader\n")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "standby\n")
+    }
 }
 
 async fn metrics(State(probes): State<Arc<Probes>>) -> String {

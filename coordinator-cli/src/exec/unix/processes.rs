@@ -41,7 +41,10 @@ pub(super) fn zombie_groups() -> Option<BTreeSet<Pid>> {
 
 /// Returns `false` only if the process is known to have exited.
 pub(super) fn is_running(process: Pid) -> bool {
-    kill(process, None) != Err(Errno::ESRCH) && !(has_own_proc() && is_zombie(process))
+    if kill(process, None) == Err(Errno::ESRCH) {
+        return false;
+    }
+    !has_own_proc() || !is_zombie(process)
 }
 
 pub(super) fn is_zombie(process: Pid) -> bool {

@@ -90,7 +90,9 @@ impl Invocation {
             ("COORDINATOR_SCHEDULE", self.schedule.as_deref()),
             (ITEM_VARIABLE, self.item.as_deref()),
         ] {
-            env.extend(name.map(|name| (variable.into(), name.into())));
+            if let Some(name) = name {
+                env.push((variable.into(), name.into()));
+            }
         }
         env
     }
@@ -143,7 +145,7 @@ pub(super) struct Program<'a> {
     status: Option<ExitStatus>,
     /// Whether we sent one of [`STOP_SIGNALS`] or the `--on-change` signal.
     was_signaled: bool,
-    has_named_survivors: bool,
+    has_reported_survivors: bool,
 }
 
 impl<'a> Program<'a> {
@@ -190,7 +192,7 @@ impl<'a> Program<'a> {
             phase: Phase::Starting,
             status: None,
             was_signaled: false,
-            has_named_survivors: false,
+            has_reported_survivors: false,
         })
     }
 
@@ -259,15 +261,16 @@ impl<'a> Program<'a> {
             }
             if began.elapsed() >= LINGER_WARNING_DELAY {
                 let targets = self.tree.targets().to_vec();
-                self.name_survivors(&targets, "still running after SIGKILL");
+                self.report_survivors(&targets, "still running after SIGKILL");
             }
             if holding.trust_left().is_none_or(|left| left.is_zero()) {
                 self.abandon_at_shutdown(&sweep);
             }
             timeout(interval, self.watchdog.changed()).await.ok();
         }
+
         self.phase = Phase::Finished;
-        self.name_daemons();
+        self.report_daemons();
         self.watchdog.stop();
         match launcher::failure(self.folder.path()) {
             Some(reason) => Err(anyhow!(reason).context(Failure::NotExecutable)),
@@ -288,7 +291,7 @@ impl<'a> Program<'a> {
     pub(super) fn kill(&mut self, scope: Scope) -> Sweep {
         let sweep = self.tree.kill(scope);
         if !sweep.refused.is_empty() {
-            self.name_survivors(&sweep.refused, "permission denied");
+            self.report_survivors(&sweep.refused, "permission denied");
         }
         sweep
     }
@@ -353,7 +356,7 @@ impl<'a> Program<'a> {
         self.status?.signal()
     }
 
-    fn name_daemons(&self) {
+    fn report_daemons(&self) {
         let mut daemons = self.tree.members(Exempt::Agents);
         daemons.retain(|&daemon| !is_zombie(daemon));
         if daemons.is_empty() {
@@ -371,13 +374,15 @@ impl<'a> Program<'a> {
         }
     }
 
-    fn name_survivors(&mut self, processes: &[Pid], reason: &str) {
-        if !std::mem::replace(&mut self.has_named_survivors, true) {
-            let message = format!("cannot stop {}: {reason}", describe_all(processes));
-            self.invocation.warn(&message);
-            if let Some(notify) = &self.invocation.on_survivors {
-                notify(&message);
-            }
+    fn report_survivors(&mut self, processes: &[Pid], reason: &str) {
+        if self.has_reported_survivors {
+            return;
+        }
+        self.has_reported_survivors = true;
+        let message = format!("cannot stop {}: {reason}", describe_all(processes));
+        self.invocation.warn(&message);
+        if let Some(notify) = &self.invocation.on_survivors {
+            notify(&message);
         }
     }
 

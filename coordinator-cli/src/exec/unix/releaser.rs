@@ -202,19 +202,21 @@ async fn clean_up(identity: &Identity, keys: &[Key]) -> anyhow::Result<()> {
 async fn kill_and_wait(entries: &mut Entries) {
     let Entries { groups, marks, watchdogs, .. } = entries;
     // Search first, because a process that has lost its mark is only found through its parent.
-    let mut found = find_marked(marks, groups);
+    let mut processes = find_marked(marks, groups);
     groups.retain(|&group| {
         killpg(group, Signal::SIGKILL).ok();
         group_exists(group)
     });
+
     let mut interval = MIN_POLL_INTERVAL;
     loop {
-        kill_all(&found);
+        kill_all(&processes);
         watchdogs
             .retain(|&watchdog| killpg(watchdog, Signal::SIGCONT).is_ok() && is_running(watchdog));
-        if found.is_empty() && groups.is_empty() && watchdogs.is_empty() {
+        if processes.is_empty() && groups.is_empty() && watchdogs.is_empty() {
             return;
         }
+
         sleep(interval).await;
         interval = (interval * 2).min(MAX_POLL_INTERVAL);
         groups.retain(|&group| group_exists(group));
@@ -223,11 +225,11 @@ async fn kill_and_wait(entries: &mut Entries) {
         {
             groups.retain(|group| !zombies.contains(group));
         }
-        if !found.is_empty() {
-            found.retain(|&process| is_running(process));
-            found.extend(find_marked(marks, groups));
-            found.sort_unstable();
-            found.dedup();
+        if !processes.is_empty() {
+            processes.retain(|&process| is_running(process));
+            processes.extend(find_marked(marks, groups));
+            processes.sort_unstable();
+            processes.dedup();
         }
     }
 }
@@ -237,7 +239,7 @@ fn survivors(entries: &Entries) -> Vec<Pid> {
     if has_own_proc() {
         roots.extend(&entries.watchdogs);
     }
-    let mut found = with_descendants(roots);
-    found.retain(|process| !entries.watchdogs.contains(process) && is_work(*process));
-    found
+    let mut processes = with_descendants(roots);
+    processes.retain(|process| !entries.watchdogs.contains(process) && is_work(*process));
+    processes
 }

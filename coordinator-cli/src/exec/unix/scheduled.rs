@@ -29,7 +29,7 @@ pub(super) async fn execute(
     invocation: &Invocation,
     run: &ScheduledRun,
 ) -> Result<End, Aborted> {
-    let subject = Subject::Due(run.due, run.attempt);
+    let subject = Subject::Run { due: run.due, attempt: run.attempt };
     let leftovers = Arc::new(OnceLock::new());
     let invocation = &Invocation {
         leftovers: Some(leftovers.clone()),

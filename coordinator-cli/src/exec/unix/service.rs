@@ -58,8 +58,8 @@ impl BroadcastDetector {
     pub(super) fn on_sigterm(&self, sender: Option<Pid>) {
         // A wrapper that is the unit's main process only forwards the signal, so its state says
         // nothing about systemd's progress.
-        let main = env::var("SYSTEMD_EXEC_PID").ok();
-        let is_forwarded = sender.is_some_and(|sender| main == Some(sender.to_string()));
+        let main_pid = env::var("SYSTEMD_EXEC_PID").ok();
+        let is_forwarded = sender.is_some_and(|sender| main_pid == Some(sender.to_string()));
         let has_finished = move || !is_forwarded && sender.is_some_and(is_idle);
         self.first_sigterm.call_once(|| {
             // Our wakeup may have preempted the sender.

@@ -104,14 +104,14 @@ async fn run_once(
     changed: impl Future<Output = ()>,
 ) -> Result<End, Aborted> {
     let ttl = supervisor.options.ttl;
-    let turn = supervisor.shared.launches.acquire();
-    let launch_permit = match invocation.item.as_ref().and(holding.first_lease()) {
+    let acquire_permit = supervisor.shared.launches.acquire();
+    let launch_permit = match holding.first_lease() {
         // Thousands of items can be queued. Launching each just to stop it would delay a handoff.
-        Some(item) => match item.until_drain(turn).await {
+        Some(item) if invocation.item.is_some() => match item.until_drain(acquire_permit).await {
             Some(permit) => permit.ok(),
             None => return Ok(End::Drained(0)),
         },
-        None => turn.await.ok(),
+        _ => acquire_permit.await.ok(),
     };
     if !is_renewed(holding, ttl).await {
         return Ok(End::Lost);
@@ -131,7 +131,7 @@ async fn run_once(
         invocation,
         releaser: shared.releaser.pid().filter(|&pid| !shared.broadcast.has_reached(pid)),
         exited_at: None,
-        has_named_background: false,
+        has_reported_background: false,
         holding,
         program,
         launch_permit,
@@ -139,9 +139,9 @@ async fn run_once(
         change_signal,
         stop_reason: None,
         kill_at: None,
-        signaled: None,
+        last_signal: None,
     };
-    run.log_share();
+    run.log_assignment();
     let end = run.watch(changed).await;
 
     run.active = None;
@@ -192,7 +192,7 @@ fn deadline(holding: &Holding, ttl: Duration) -> anyhow::Result<Duration> {
 
 /// Why the program got SIGTERM.
 #[derive(Clone, Copy)]
-enum Reason {
+enum StopReason {
     Drain,
     Expiry,
 }
@@ -204,17 +204,17 @@ struct Run<'a> {
     releaser: Option<Pid>,
     /// When the main process exited, if the run then had to wait for background processes.
     exited_at: Option<Instant>,
-    has_named_background: bool,
+    has_reported_background: bool,
     holding: &'a mut Holding,
     program: Program<'a>,
     launch_permit: Option<SemaphorePermit<'a>>,
     active: Option<Active<'a>>,
     change_signal: Option<Signal>,
-    stop_reason: Option<Reason>,
+    stop_reason: Option<StopReason>,
     /// The deadline for the program to exit or acknowledge a change.
     kill_at: Option<Instant>,
     /// The last notification signal. A program that dies from it counts as stopped, not failed.
-    signaled: Option<Signal>,
+    last_signal: Option<Signal>,
 }
 
 impl Run<'_> {
@@ -232,11 +232,12 @@ impl Run<'_> {
             if code.is_some() && self.stop_reason.is_none() {
                 // A script may exit as soon as a checkpoint reset makes its save fail.
                 if self.holding.guards().is_some_and(Guards::take_fenced) {
-                    self.terminate(Reason::Drain);
+                    self.terminate(StopReason::Drain);
                 } else {
                     self.check_for_broadcast(interval).await;
                 }
             }
+
             if !self.extend_deadline()? {
                 self.program.kill(Scope::All);
                 self.warn_lost();
@@ -247,6 +248,7 @@ impl Run<'_> {
             {
                 return Ok(self.end(code));
             }
+
             self.step()?;
             if self.stop_reason.is_some() {
                 drop(self.active.take());
@@ -260,7 +262,7 @@ impl Run<'_> {
                 Ok(received) = forwarded.recv() => {
                     self.program.forward(received);
                     if self.invocation.schedule.is_some() {
-                        self.signaled = Some(received.signal);
+                        self.last_signal = Some(received.signal);
                     }
                 }
             }
@@ -293,8 +295,8 @@ impl Run<'_> {
             return false;
         }
         let waited = self.exited_at.get_or_insert_with(Instant::now).elapsed();
-        if waited >= LINGER_WARNING_DELAY && !self.has_named_background {
-            self.has_named_background = true;
+        if waited >= LINGER_WARNING_DELAY && !self.has_reported_background {
+            self.has_reported_background = true;
             let names = self.describe_background();
             self.warn(&format!(
                 "the job's shell has exited, but the run is waiting for {names}; a daemon needs its \
@@ -323,7 +325,7 @@ impl Run<'_> {
             timeout(interval, self.supervisor.shared.broadcast.finished()).await.ok();
         }
         if self.has_received_sigterm() || (has_children && self.must_stop_for_shutdown()) {
-            self.terminate(Reason::Drain);
+            self.terminate(StopReason::Drain);
         }
     }
 
@@ -332,19 +334,20 @@ impl Run<'_> {
             if is_expiring(self.holding, self.supervisor.options.ttl)
                 || self.supervisor.shared.regrant.is_requested()
             {
-                self.terminate(Reason::Expiry);
+                self.terminate(StopReason::Expiry);
                 self.warn("cannot renew the lease; sent SIGTERM to the program");
             } else if self.supervisor.shared.broadcast.is_expected() {
                 // Sending SIGTERM now could deliver it twice.
             } else if self.must_stop_for_shutdown() {
-                self.terminate(Reason::Drain);
+                self.terminate(StopReason::Drain);
             } else if let Some(signal) = self.change_signal {
                 self.signal_changes(signal)?;
             } else if self.holding.refresh() {
-                self.terminate(Reason::Drain);
+                self.terminate(StopReason::Drain);
             }
         }
-        if self.kill_at.take_if(|time| *time <= Instant::now()).is_some() {
+        if self.kill_at.is_some_and(|time| time <= Instant::now()) {
+            self.kill_at = None;
             self.kill();
         }
         Ok(())
@@ -361,8 +364,8 @@ impl Run<'_> {
         // Update the watchdog's deadline before the program sees a new grant.
         if self.holding.refresh() && self.extend_deadline()? {
             self.program.notify(self.holding.variables(), signal)?;
-            self.signaled = Some(signal);
-            self.log_share();
+            self.last_signal = Some(signal);
+            self.log_assignment();
         }
         if self.holding.awaits_ack_since().is_some()
             && let Some(revision) = self.program.acked()
@@ -388,7 +391,7 @@ impl Run<'_> {
         self.releaser.is_some_and(|pid| self.supervisor.shared.broadcast.has_reached(pid))
     }
 
-    fn terminate(&mut self, reason: Reason) {
+    fn terminate(&mut self, reason: StopReason) {
         if self.exited_at.is_some()
             && let Some(leftovers) = &self.invocation.leftovers
         {
@@ -418,24 +421,24 @@ impl Run<'_> {
         } else {
             "write the revision to $COORDINATOR_ACK"
         };
-        let (limit, flag) = match self.stop_reason.and(options.kill_after) {
-            Some(limit) => (limit, "--kill-after"),
-            None => (options.drain_timeout, "--drain-timeout"),
+        let (limit, flag) = match options.kill_after {
+            Some(limit) if self.stop_reason.is_some() => (limit, "--kill-after"),
+            _ => (options.drain_timeout, "--drain-timeout"),
         };
         self.warn(&format!(
             "sent SIGKILL to the program because it did not {action} within {limit:?} ({flag})"
         ));
-        self.stop_reason.get_or_insert(Reason::Drain);
+        self.stop_reason.get_or_insert(StopReason::Drain);
     }
 
     fn end(&self, code: u8) -> End {
         let is_terminated = code == code_of(Signal::SIGTERM) && self.supervisor.is_shutting_down();
         // A change signal may have arrived before the program installed its handler.
         let died_of_signal =
-            self.signaled.map(code_of) == Some(code) && self.program.was_interrupted();
+            self.last_signal.map(code_of) == Some(code) && self.program.was_interrupted();
         match self.stop_reason {
-            Some(Reason::Expiry) => End::Lost,
-            Some(Reason::Drain) => End::Drained(code),
+            Some(StopReason::Expiry) => End::Lost,
+            Some(StopReason::Drain) => End::Drained(code),
             None if is_terminated || died_of_signal => End::Drained(code),
             None => End::Exited(code),
         }
@@ -444,14 +447,15 @@ impl Run<'_> {
     fn warn_lost(&self) {
         if let Some(subject) = self.holding.lost_to(LostCause::Stalled) {
             let work = match subject {
-                Subject::Shard(number, _) => format!("shard {number}"),
-                Subject::Whole | Subject::Due(..) | Subject::Part(..) => "its item".into(),
+                Subject::Shard { number, .. } => format!("shard {number}"),
+                Subject::Whole | Subject::Run { .. } | Subject::Dense { .. } => "its item".into(),
             };
             self.warn(&format!(
                 "killed the program because it saved no checkpoint for {work} within --stall-limit"
             ));
             return;
         }
+
         let is_lost_to = |cause| self.holding.lost_to(cause).is_some();
         let reason = if is_lost_to(LostCause::StoreReset) {
             "the store lost the lease"
@@ -471,9 +475,9 @@ impl Run<'_> {
         self.invocation.warn(text);
     }
 
-    fn log_share(&self) {
-        if let Some(share) = self.holding.share() {
-            info!("{} owns {share}", self.supervisor.node.id());
+    fn log_assignment(&self) {
+        if let Some(assignment) = self.holding.describe_assignment() {
+            info!("{} owns {assignment}", self.supervisor.node.id());
         }
     }
 }

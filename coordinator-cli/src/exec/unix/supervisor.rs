@@ -39,7 +39,8 @@ impl Supervisor {
 
     pub(crate) fn report_given_up(&self, schedule: &str, run: &coordinator_node::RunEntry) {
         if let Some(script) = &self.on_failure {
-            self.shared.notifier.notify(script, schedule, run, false);
+            let will_retry = false;
+            self.shared.notifier.notify(script, schedule, run, will_retry);
         }
     }
 
@@ -90,7 +91,8 @@ impl Supervisor {
             let now = jiff::Timestamp::now();
             let due = now.round(jiff::Unit::Second).unwrap_or(now);
             let run = failed_start(&self.node, due, &detail);
-            self.shared.notifier.notify(script, name, &run, false);
+            let will_retry = false;
+            self.shared.notifier.notify(script, name, &run, will_retry);
         }
     }
 

@@ -34,7 +34,9 @@ pub(super) fn deliver_missed_signal() -> Option<Signal> {
 /// foreground.
 pub(super) struct Terminal {
     group: Pid,
+    /// The terminal, while the program is waiting for it.
     wanted: Option<File>,
+    /// The terminal, once it has been handed to the program.
     lent: Option<File>,
 }
 

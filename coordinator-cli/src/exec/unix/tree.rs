@@ -117,9 +117,13 @@ impl Tree {
         self.targets = self.select(members.clone(), scope);
         self.signal_group(&members, Signal::SIGKILL);
         let refused = kill_all(&self.targets);
+
+        // The search can miss a process that is orphaned meanwhile.
+        let may_have_missed = roots.is_empty() || self.roots(Exempt::Nothing).ok() != Some(roots);
+        if may_have_missed {
+            return Sweep { is_complete: false, refused };
+        }
         let is_complete = match scope {
-            // The search can miss a process that is orphaned meanwhile.
-            _ if roots.is_empty() || self.roots(Exempt::Nothing).ok() != Some(roots) => false,
             // After a success, a process that `sudo` left in the background counts as a daemon.
             Scope::Group => self.targets == refused,
             Scope::Session => self.targets.is_empty(),
@@ -145,8 +149,9 @@ impl Tree {
                     .iter()
                     .flat_map(|&process| children_of(process).unwrap_or_default())
                     .filter(|&child| name_of(child).is_some_and(|name| name == WATCHDOG));
-                let earlier = outside.into_iter().filter(|process| self.targets.contains(process));
-                members = nested.chain(earlier).chain(inside.clone()).collect();
+                let earlier_targets =
+                    outside.into_iter().filter(|process| self.targets.contains(process));
+                members = nested.chain(earlier_targets).chain(inside.clone()).collect();
             }
             Scope::Session => {
                 members.retain(|process| !is_daemon(*process) || self.targets.contains(process));

@@ -79,7 +79,7 @@ struct Parent {
     deadline: Duration,
     program: Pid,
     mark: Option<Mark>,
-    has_exited: bool,
+    has_program_exited: bool,
 }
 
 impl Parent {
@@ -90,12 +90,14 @@ impl Parent {
         // A suspended supervisor must never block us.
         socket.set_nonblocking(true)?;
         let (reader, writer) = UnixStream::pair()?;
+
         let forked = launch.fork(folder);
         let response = match &forked {
             Ok(program) => program.as_raw(),
             Err(error) => -error.raw_os_error().unwrap_or(Errno::EINVAL as i32),
         };
         socket.write_all(&response.to_ne_bytes()).ok();
+
         let handled = RELAYED.into_iter().chain([Signal::SIGCHLD]);
         let numbers = handled.clone().map(|signal| signal as i32);
         let signals = SignalDelivery::with_pipe(reader, writer, WithOrigin::default(), numbers)?;
@@ -108,7 +110,7 @@ impl Parent {
             deadline,
             program: forked?,
             mark: launch.mark(),
-            has_exited: false,
+            has_program_exited: false,
         })
     }
 
@@ -157,8 +159,8 @@ impl Parent {
         let mut reports = Vec::new();
         let mut reap = || {
             while let Some((pid, status)) = rustix::process::wait(POLL)? {
-                if !self.has_exited && pid.as_raw_pid() == self.program.as_raw() {
-                    self.has_exited = !status.stopped();
+                if !self.has_program_exited && pid.as_raw_pid() == self.program.as_raw() {
+                    self.has_program_exited = !status.stopped();
                     reports.extend(status.as_raw().to_ne_bytes());
                 }
             }
@@ -171,7 +173,7 @@ impl Parent {
     }
 
     fn kill_everything(&mut self) {
-        let is_reused = self.has_exited && kill(self.program, None) != Err(Errno::ESRCH);
+        let is_reused = self.has_program_exited && kill(self.program, None) != Err(Errno::ESRCH);
         if !is_reused {
             killpg(self.program, Signal::SIGKILL).ok();
         }
@@ -182,8 +184,9 @@ impl Parent {
                 if remaining.is_empty() {
                     return;
                 }
+                let refused = kill_all(&remaining);
                 // Printing can block, so wait until there is nothing else to kill.
-                if kill_all(&remaining) == remaining && !has_warned {
+                if refused == remaining && !has_warned {
                     has_warned = true;
                     let names = describe_all(&remaining);
                     crate::log::print_line(&format!("cannot stop {names}: permission denied"));
@@ -198,7 +201,7 @@ impl Parent {
     fn remaining(&self) -> io::Result<Vec<Pid>> {
         if untracked_reason().is_some() {
             let mut found = find_marked(&self.mark.into_iter().collect(), &[]);
-            if !self.has_exited {
+            if !self.has_program_exited {
                 found.push(self.program);
             }
             return Ok(found);
