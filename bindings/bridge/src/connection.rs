@@ -62,12 +62,15 @@ impl Connection {
         owner: Handle,
     ) -> Result<Value, Error> {
         coordinator_node::mysql::__private::prefer_tls_relay();
-        if let Some(Err(error)) = options.extra_roots.as_deref().map(trust_extra_roots) {
+        if let Some(file) = &options.extra_roots
+            && let Err(error) = trust_extra_roots(file)
+        {
             warn!("ignoring the extra certificates: {error}");
         }
 
-        let generated = generate_name().map_err(|error| Error::new(Kind::Unavailable, error))?;
-        let id = options.member.as_deref().unwrap_or(generated.as_str());
+        let generated_name =
+            generate_name().map_err(|error| Error::new(Kind::Unavailable, error))?;
+        let id = options.member.as_deref().unwrap_or(generated_name.as_str());
         let description = json!({"id": id, "group": options.group});
         if let Some(store) = memory::store(&options.url) {
             self.memory.get_or_init(|| store);
@@ -75,19 +78,22 @@ impl Connection {
 
         let is_background = options.background == Some(true);
         let start = move || {
-            builder(options.clone(), generated.clone(), &callbacks, owner)
+            builder(options.clone(), generated_name.clone(), &callbacks, owner)
                 .start()
                 .map_err(Error::from)
                 .boxed()
         };
-        let mut first = start();
+        let mut first_attempt = start();
         // A mistake in the URL or a setting is found before the first wait.
-        let started =
-            if is_background { (&mut first).now_or_never() } else { Some((&mut first).await) };
+        let started = if is_background {
+            (&mut first_attempt).now_or_never()
+        } else {
+            Some((&mut first_attempt).await)
+        };
         if let Some(node) = started {
             self.state.send_replace(State::Connected(node?));
         } else {
-            let attempts = std::iter::once(first).chain(std::iter::repeat_with(start));
+            let attempts = std::iter::once(first_attempt).chain(std::iter::repeat_with(start));
             tokio::spawn(self.clone().keep_trying(attempts));
         }
         Ok(description)
@@ -181,12 +187,12 @@ impl Connection {
 
 fn builder(
     options: Connect,
-    generated: MemberId,
+    generated_name: MemberId,
     callbacks: &Arc<Callbacks>,
     owner: Handle,
 ) -> NodeBuilder {
     let memory = memory::connect(&options);
-    let builder = hold_leases(with_generated_name(Node::builder(options.group), generated));
+    let builder = hold_leases(with_generated_name(Node::builder(options.group), generated_name));
     let is_memory = memory.is_some();
     let builder = match memory {
         Some(backend) => builder.backend(backend),

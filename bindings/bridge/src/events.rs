@@ -124,8 +124,9 @@ impl Events {
 impl Queue {
     fn signal(&mut self) {
         if let Some(wake) = &self.wake
-            && !mem::replace(&mut self.is_signaled, true)
+            && !self.is_signaled
         {
+            self.is_signaled = true;
             wake();
         }
     }

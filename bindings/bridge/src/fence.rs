@@ -37,8 +37,12 @@ pub(crate) struct Statement {
 }
 
 impl Statement {
-    fn plain(sql: &str, is_query: bool) -> Self {
-        Self { sql: sql.to_owned(), parameters: Vec::new(), is_query }
+    fn command(sql: &str) -> Self {
+        Self { sql: sql.to_owned(), parameters: Vec::new(), is_query: false }
+    }
+
+    fn query(sql: &str) -> Self {
+        Self { sql: sql.to_owned(), parameters: Vec::new(), is_query: true }
     }
 }
 

@@ -24,26 +24,26 @@ pub(crate) struct Freezes {
     leases: Arc<Leases>,
     /// By the wall clock, because the monotonic one can stop with the machine.
     last_tick: SystemTime,
-    thawed: Option<Instant>,
+    thawed_at: Option<Instant>,
 }
 
 impl Freezes {
     pub(crate) fn new(leases: Arc<Leases>) -> Self {
-        Self { leases, last_tick: SystemTime::now(), thawed: None }
+        Self { leases, last_tick: SystemTime::now(), thawed_at: None }
     }
 
     /// Records that the process is running.
     pub(crate) fn tick(&mut self) {
         if self.last_tick.elapsed().is_ok_and(|gap| gap >= MIN_FREEZE) {
-            self.thawed = self.leases.is_empty().then(Instant::now);
+            self.thawed_at = self.leases.is_empty().then(Instant::now);
         }
         self.last_tick = SystemTime::now();
     }
 
     /// Returns whether a harmless freeze explains this warning.
-    pub(crate) fn explain(&mut self, warning: &str) -> bool {
+    pub(crate) fn explains(&mut self, warning: &str) -> bool {
         self.tick();
-        self.thawed.is_some_and(|thawed| thawed.elapsed() < RECOVERY_TIME)
+        self.thawed_at.is_some_and(|thawed_at| thawed_at.elapsed() < RECOVERY_TIME)
             && SYMPTOMS.iter().any(|symptom| warning.starts_with(symptom))
     }
 }

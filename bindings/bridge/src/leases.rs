@@ -60,7 +60,10 @@ pub(crate) struct Terms {
 }
 
 /// The result of a service's work. The guard goes with it so that the two arrive together.
-pub(crate) type Finished = (Result<(), String>, Option<Arc<Guard>>);
+pub(crate) struct Finished {
+    pub(crate) result: Result<(), String>,
+    pub(crate) guard: Option<Arc<Guard>>,
+}
 
 pub(crate) struct Leases {
     events: Arc<Events>,
@@ -94,7 +97,11 @@ impl Leases {
             drain_timeout: defaults.drain_timeout,
             finish_timeout: Duration::ZERO,
             timeout: None,
-            abandon_after: stall_limit.map(|_| Duration::ZERO).or(defaults.abandon_after),
+            abandon_after: if stall_limit.is_some() {
+                Some(Duration::ZERO)
+            } else {
+                defaults.abandon_after
+            },
             is_handle: false,
             canceled: CancellationToken::new(),
             stopping: CancellationToken::new(),
@@ -179,13 +186,15 @@ impl Leases {
     /// Releases the lease in the background, and lets its service continue.
     fn end(&self, held: &HeldLease, error: Option<String>) {
         let (lost, guard) = held.end();
-        if let (Some(_), Some(guard)) = (&lost, &guard) {
+        if lost.is_some()
+            && let Some(guard) = &guard
+        {
             guard.mark_interrupted();
         }
         if let Some(work) = self.work.remove(held.handle) {
             let error = lost.map(|lost| lost.message).or(error);
             // The service has stopped waiting if it canceled the work.
-            work.send((error.map_or(Ok(()), Err), guard)).ok();
+            work.send(Finished { result: error.map_or(Ok(()), Err), guard }).ok();
         }
     }
 
@@ -208,7 +217,7 @@ impl Leases {
             }
         }
         for work in self.work.take_all() {
-            work.send((Ok(()), None)).ok();
+            work.send(Finished { result: Ok(()), guard: None }).ok();
         }
     }
 
@@ -217,7 +226,7 @@ impl Leases {
         let released = match (lost, guard.and_then(Arc::into_inner)) {
             (Some(lost), _) => return Err(lost),
             (None, Some(Guard::Lock(guard))) => guard.release().await,
-            (None, Some(Guard::Locks(guard, _))) => guard.release().await,
+            (None, Some(Guard::Locks { guard, .. })) => guard.release().await,
             (None, Some(Guard::Permit(permit))) => permit.release().await,
             (None, _) => Ok(()),
         };

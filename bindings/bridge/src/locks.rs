@@ -45,7 +45,7 @@ pub(crate) async fn acquire(
 async fn wait(session: &Session, options: &Acquire) -> Result<Option<Guard>, Error> {
     let limit = options.timeout.map(Duration::from);
     if !options.wait || limit == Some(Duration::ZERO) {
-        let guard = request(&session.connection.soon().await?, options, false).await?;
+        let guard = request(&session.connection.soon().await?, options, Mode::TryOnce).await?;
         if guard.is_none() && options.wait {
             return Err(timed_out(session, options));
         }
@@ -57,7 +57,7 @@ async fn wait(session: &Session, options: &Acquire) -> Result<Option<Guard>, Err
         let blocked = session.fenced.self_blockage(&node, &options.name, lock_names(options));
         tokio::select! {
             biased;
-            guard = request(&node, options, true) => Ok(guard?),
+            guard = request(&node, options, Mode::Wait) => Ok(guard?),
             error = blocked, if limit.is_none() => Err(error),
         }
     };
@@ -98,15 +98,24 @@ fn timed_out(session: &Session, options: &Acquire) -> Error {
     Error::new(Kind::Timeout, message)
 }
 
+#[derive(Clone, Copy)]
+enum Mode {
+    Wait,
+    TryOnce,
+}
+
 async fn request(
     node: &Node,
     options: &Acquire,
-    wait: bool,
+    mode: Mode,
 ) -> Result<Option<Guard>, AcquireError> {
     macro_rules! acquire {
         ($lock:expr) => {{
             let lock = $lock;
-            if wait { Some(lock.acquire().await?) } else { lock.try_acquire().await? }
+            match mode {
+                Mode::Wait => Some(lock.acquire().await?),
+                Mode::TryOnce => lock.try_acquire().await?,
+            }
         }};
     }
     let config_of = |name: &String| {
@@ -127,7 +136,7 @@ async fn request(
         }
         LockKind::All { names } => {
             let guard = acquire!(node.locks(names.iter().map(config_of)));
-            return Ok(guard.map(|guard| Guard::Locks(guard, names.clone())));
+            return Ok(guard.map(|guard| Guard::Locks { guard, names: names.clone() }));
         }
     };
     Ok(acquire!(lock).map(Guard::Lock))

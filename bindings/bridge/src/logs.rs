@@ -76,7 +76,7 @@ impl Subscriber for Forwarder {
         let mut line = Line::default();
         event.record(&mut line);
         if level == Level::WARN
-            && with_sink(|sink| sink.freezes.explain(&line.message)) == Some(true)
+            && with_sink(|sink| sink.freezes.explains(&line.message)) == Some(true)
         {
             level = Level::INFO;
         }

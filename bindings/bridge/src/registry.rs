@@ -31,8 +31,13 @@ impl Entry {
 #[derive(Default)]
 pub(crate) struct Registry {
     services: Table<Arc<Entry>>,
-    /// The latest callback for each piece of work, and its service. It may have lost its lease.
-    callbacks: Mutex<BTreeMap<String, (Handle, Arc<HeldLease>)>>,
+    /// The latest callback for each piece of work. It may have lost its lease.
+    callbacks: Mutex<BTreeMap<String, Callback>>,
+}
+
+struct Callback {
+    service: Handle,
+    held: Arc<HeldLease>,
 }
 
 impl Registry {
@@ -78,8 +83,8 @@ impl Registry {
     pub(crate) async fn idle(&self, service: Handle) {
         let leases: Vec<_> = lock(&self.callbacks)
             .values()
-            .filter(|(owner, _)| *owner == service)
-            .map(|(_, held)| held.clone())
+            .filter(|callback| callback.service == service)
+            .map(|callback| callback.held.clone())
             .collect();
         for held in leases {
             held.ended.cancelled().await;
@@ -88,14 +93,15 @@ impl Registry {
 
     /// Returns a signal for the end of this work's callback, if that is still running.
     pub(crate) fn running(&self, work: &str) -> Option<CancellationToken> {
-        let finished = lock(&self.callbacks).get(work).map(|(_, held)| held.finished.clone())?;
+        let finished =
+            lock(&self.callbacks).get(work).map(|callback| callback.held.finished.clone())?;
         (!finished.is_cancelled()).then_some(finished)
     }
 
     pub(crate) fn track(self: &Arc<Self>, work: String, service: Handle, held: Arc<HeldLease>) {
         let registry = self.clone();
         let finished = held.finished.clone();
-        lock(&self.callbacks).insert(work.clone(), (service, held));
+        lock(&self.callbacks).insert(work.clone(), Callback { service, held });
         tokio::spawn(async move {
             finished.cancelled().await;
             if registry.running(&work).is_none() {

@@ -171,8 +171,9 @@ async fn connect(session: &Session, id: Handle, options: Connect) -> Result<Valu
     };
     logs::attach(session.events.clone(), level, Freezes::new(session.leases.clone()));
 
-    let default = DEFAULT_STALL_LIMIT.max(options.ttl.map_or(Duration::ZERO, |ttl| 3 * ttl.0));
-    let stall_limit = options.stall_limit.map_or(default, Duration::from);
+    let ttl = options.ttl.map_or(Duration::ZERO, Duration::from);
+    let default_limit = DEFAULT_STALL_LIMIT.max(3 * ttl);
+    let stall_limit = options.stall_limit.map_or(default_limit, Duration::from);
     if stall_limit.is_zero() {
         return Err(Error::new(Kind::Invalid, "stall_limit must be greater than zero"));
     }

@@ -43,7 +43,7 @@ pub(crate) async fn serve(
     });
     let registry = &session.services;
     let others = registry.add(entry.clone());
-    let _registered = Registered(registry, id);
+    let _registered = Registered { registry, id };
 
     let prepare = async {
         make_room(&service, &others, replaces).await?;
@@ -108,12 +108,27 @@ fn delay_stopping(terms: &mut Terms) -> impl Future<Output = Infallible> + use<>
     }
 }
 
-struct Registered<'a>(&'a Registry, Handle);
+struct Registered<'a> {
+    registry: &'a Registry,
+    id: Handle,
+}
 
 impl Drop for Registered<'_> {
     fn drop(&mut self) {
-        self.0.remove(self.1);
+        self.registry.remove(self.id);
     }
+}
+
+#[derive(Clone, Copy)]
+enum ScheduleKind {
+    Single,
+    Set,
+}
+
+#[derive(Clone, Copy)]
+enum ShardKind {
+    Fixed,
+    Dense,
 }
 
 struct Runner<'a> {
@@ -126,10 +141,10 @@ impl Runner<'_> {
     async fn run(self, service: Service) -> Result<(), RunError> {
         match service {
             Service::Election(options) => self.election(options).await,
-            Service::Schedule(options) => self.schedule(options, false).await,
-            Service::Schedules(options) => self.schedule(options, true).await,
-            Service::Shards(options) => self.shards(options, false).await,
-            Service::DenseShards(options) => self.shards(options, true).await,
+            Service::Schedule(options) => self.schedule(options, ScheduleKind::Single).await,
+            Service::Schedules(options) => self.schedule(options, ScheduleKind::Set).await,
+            Service::Shards(options) => self.shards(options, ShardKind::Fixed).await,
+            Service::DenseShards(options) => self.shards(options, ShardKind::Dense).await,
             Service::Items(options) => self.items(options).await,
         }
     }
@@ -157,18 +172,19 @@ impl Runner<'_> {
         }
     }
 
-    async fn schedule(self, options: Schedule, is_set: bool) -> Result<(), RunError> {
+    async fn schedule(self, options: Schedule, kind: ScheduleKind) -> Result<(), RunError> {
         let mut terms = self.terms(&options.name, None, None);
         terms.timeout = options.timeout.map(Duration::from);
         terms.finish_timeout = options.finish_timeout.map_or(Duration::ZERO, Duration::from);
         let delay = delay_stopping(&mut terms);
         let worker = self.worker(terms);
         let run = async {
-            if is_set {
-                schedules::run_set(&self.node, options, worker, self.session.callbacks.clone())
-                    .await
-            } else {
-                schedules::run_one(&self.node, options, worker).await
+            match kind {
+                ScheduleKind::Single => schedules::run_one(&self.node, options, worker).await,
+                ScheduleKind::Set => {
+                    schedules::run_set(&self.node, options, worker, self.session.callbacks.clone())
+                        .await
+                }
             }
         };
         tokio::select! {
@@ -177,16 +193,17 @@ impl Runner<'_> {
         }
     }
 
-    async fn shards(self, options: Shards, is_dense: bool) -> Result<(), RunError> {
+    async fn shards(self, options: Shards, kind: ShardKind) -> Result<(), RunError> {
         let terms = self.terms(&options.name, options.drain_timeout, options.stall_limit);
         let config = ShardConfig::new(options.name, options.count.unwrap_or(DEFAULT_SHARDS))
             .drain_timeout(terms.drain_timeout);
         let sharding = self.node.sharding(configure!(config, options, grace_period, stall_limit));
         let worker = self.worker(terms);
-        if is_dense {
-            sharding.run_dense(move |shard| worker.run(Guard::Dense(shard))).await
-        } else {
-            sharding.run(move |shard| worker.run(Guard::Shard(shard))).await
+        match kind {
+            ShardKind::Fixed => sharding.run(move |shard| worker.run(Guard::Shard(shard))).await,
+            ShardKind::Dense => {
+                sharding.run_dense(move |shard| worker.run(Guard::Dense(shard))).await
+            }
         }
     }
 

@@ -22,8 +22,8 @@ const SHARED_BYTES: i64 = 510;
 /// in between. This has the descriptor that holds each file's locks.
 static HOLDERS: Mutex<BTreeMap<OpenFile, c_int>> = Mutex::new(BTreeMap::new());
 
-/// The descriptors that couldn't be closed yet, oldest first, each with its process.
-static LINGERING: Mutex<Vec<(u32, c_int)>> = Mutex::new(Vec::new());
+/// The descriptors that couldn't be closed yet, oldest first.
+static LINGERING: Mutex<Vec<OpenDescriptor>> = Mutex::new(Vec::new());
 /// Another process can keep a file locked indefinitely.
 const MAX_LINGERING: usize = 64;
 
@@ -32,6 +32,11 @@ struct OpenFile {
     process: u32,
     device: u64,
     inode: u64,
+}
+
+struct OpenDescriptor {
+    process: u32,
+    descriptor: c_int,
 }
 
 /// Call this before opening any database.
@@ -70,11 +75,12 @@ unsafe extern "C" fn fcntl(descriptor: c_int, command: c_int, argument: *mut c_v
 unsafe extern "C" fn close(descriptor: c_int) -> c_int {
     let mut lingering = lock(&LINGERING);
     // A forked child has already closed its parent's.
-    lingering.retain(|(owner, _)| *owner == process::id());
-    lingering.push((process::id(), descriptor));
+    lingering.retain(|entry| entry.process == process::id());
+    lingering.push(OpenDescriptor { process: process::id(), descriptor });
+
     let mut excess = lingering.len().saturating_sub(MAX_LINGERING);
     // SAFETY: SQLite has given up these descriptors, and zeros are a `flock` for the whole file.
-    lingering.retain(|&(_, descriptor)| unsafe {
+    lingering.retain(|&OpenDescriptor { descriptor, .. }| unsafe {
         let is_refused = |kind: c_int| {
             let mut range: libc::flock = mem::zeroed();
             range.l_type = kind.try_into().unwrap_or_default();
@@ -93,17 +99,22 @@ unsafe extern "C" fn close(descriptor: c_int) -> c_int {
 }
 
 /// Returns `None` if the system doesn't support these locks.
-unsafe fn lock_description(own: c_int, command: c_int, range: *mut libc::flock) -> Option<c_int> {
+unsafe fn lock_description(
+    descriptor: c_int,
+    command: c_int,
+    range: *mut libc::flock,
+) -> Option<c_int> {
     // SAFETY: The caller passes an open descriptor, and a `flock` whose type and length are set.
     unsafe {
         let mut status = MaybeUninit::<libc::stat>::uninit();
-        if libc::fstat(own, status.as_mut_ptr()) != 0 {
+        if libc::fstat(descriptor, status.as_mut_ptr()) != 0 {
             return None;
         }
         let status = status.assume_init();
         let file = OpenFile { process: process::id(), device: status.st_dev, inode: status.st_ino };
+
         let mut holders = lock(&HOLDERS);
-        let holder = holders.get(&file).copied().unwrap_or(own);
+        let holder = holders.get(&file).copied().unwrap_or(descriptor);
         (*range).l_pid = 0;
         let result = libc::fcntl(holder, command, range);
         let error = io::Error::last_os_error().raw_os_error();

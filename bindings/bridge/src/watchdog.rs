@@ -42,8 +42,10 @@ struct State {
 
 impl State {
     fn is_stalled(&self) -> bool {
-        let ping = self.pinged_at.zip(self.stall_limit);
-        !self.is_stopping && ping.is_some_and(|(pinged_at, limit)| pinged_at.elapsed() >= limit)
+        let (Some(pinged_at), Some(limit)) = (self.pinged_at, self.stall_limit) else {
+            return false;
+        };
+        !self.is_stopping && pinged_at.elapsed() >= limit
     }
 }
 

@@ -41,7 +41,8 @@ async fn lead(term: Leadership) -> WorkResult {
 }
 
 async fn own(shard: OwnedShard) -> WorkResult {
-    let (resource, lease) = (format!("shard/{}", shard.id()), shard.view());
+    let resource = format!("shard/{}", shard.id());
+    let lease = shard.view();
     report("held", &resource, &lease, None)?;
     let mut position: u64 = shard.load().await?.unwrap_or(0);
     report("loaded", &resource, &lease, Some(position))?;
@@ -68,9 +69,9 @@ async fn contend(node: &Node) -> WorkResult {
 }
 
 async fn hold(guard: LockGuard) -> WorkResult {
-    let keep = Path::new("rust.keep").exists();
+    let holds_forever = Path::new("rust.keep").exists();
     let mut ticks = 0;
-    while (keep || ticks < TICKS_PER_LOCK) && guard.tick(TICK).await {
+    while (holds_forever || ticks < TICKS_PER_LOCK) && guard.tick(TICK).await {
         report("held", "lock", &guard.view(), None)?;
         ticks += 1;
     }

@@ -17,20 +17,28 @@ const CHECKS: u32 = 10;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_NAMES: usize = 1024;
 
-/// The locks that this node fenced when it last held them, and the Postgres process that it used.
+/// The locks that this node fenced when it last held them, by name.
 #[derive(Default)]
-pub(crate) struct Fenced(Mutex<BTreeMap<String, (Handle, Option<String>)>>);
+pub(crate) struct Fenced(Mutex<BTreeMap<String, FencedLock>>);
+
+struct FencedLock {
+    /// Increases with each fence, so that the oldest entries can be evicted.
+    sequence: Handle,
+    /// The Postgres process that ran the transaction.
+    session: Option<String>,
+}
 
 impl Fenced {
     pub(super) fn record(&self, locks: Vec<String>, session: Option<&str>) {
         let mut names = lock(&self.0);
         for name in locks {
-            names.insert(name, (new_handle(), session.map(str::to_owned)));
+            let fenced = FencedLock { sequence: new_handle(), session: session.map(str::to_owned) };
+            names.insert(name, fenced);
         }
         if names.len() >= 2 * MAX_NAMES {
-            let mut ages: Vec<_> = names.values().map(|(age, _)| *age).collect();
-            let oldest_kept = *ages.select_nth_unstable(MAX_NAMES).1;
-            names.retain(|_, (age, _)| *age >= oldest_kept);
+            let mut sequences: Vec<_> = names.values().map(|fenced| fenced.sequence).collect();
+            let (_, oldest_kept, _) = sequences.select_nth_unstable(MAX_NAMES);
+            names.retain(|_, fenced| fenced.sequence >= *oldest_kept);
         }
     }
 
@@ -47,7 +55,7 @@ impl Fenced {
     pub(crate) async fn self_blockage(&self, node: &Node, name: &str, locks: &[String]) -> Error {
         let sessions: Vec<_> = locks
             .iter()
-            .filter_map(|name| lock(&self.0).get(name).map(|(_, session)| session.clone()))
+            .filter_map(|name| lock(&self.0).get(name).map(|fenced| fenced.session.clone()))
             .collect();
         if sessions.is_empty() {
             return pending().await;

@@ -57,12 +57,15 @@ struct Replay<'a> {
 
 impl Replay<'_> {
     /// A failure is the server's error number.
-    async fn answer(&mut self, sql: &str, is_query: bool) -> Result<Option<String>, String> {
+    async fn answer(
+        &mut self,
+        statement: impl FnOnce() -> Statement,
+    ) -> Result<Option<String>, String> {
         match self.answers.next() {
             Some(Answer::Value(value)) => Ok(value.clone()),
             Some(Answer::Error { code, .. }) => Err(code.clone().unwrap_or_default()),
             None => {
-                self.next = Some(Statement::plain(sql, is_query));
+                self.next = Some(statement());
                 pending().await
             }
         }
@@ -73,11 +76,11 @@ impl FenceDriver for &mut Replay<'_> {
     type Error = String;
 
     async fn execute(&mut self, sql: &str) -> Result<(), String> {
-        self.answer(sql, false).await.map(drop)
+        self.answer(|| Statement::command(sql)).await.map(drop)
     }
 
     async fn query(&mut self, sql: &str) -> Result<Option<String>, String> {
-        self.answer(sql, true).await
+        self.answer(|| Statement::query(sql)).await
     }
 
     fn error_number(error: &String) -> Option<u16> {

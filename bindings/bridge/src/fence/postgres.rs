@@ -25,8 +25,8 @@ pub(super) fn step(held: &HeldLease, request: &Fence) -> Result<(Step, Option<St
             let mut statements = Vec::new();
             if !request.is_in_transaction {
                 // These fail outside a transaction.
-                statements.push(Statement::plain("savepoint coordinator", false));
-                statements.push(Statement::plain("release coordinator", false));
+                statements.push(Statement::command("savepoint coordinator"));
+                statements.push(Statement::command("release coordinator"));
             }
             statements.extend(fences.iter().map(|fence| statement(fence, request.placeholders)));
             Step::Run { statements }

@@ -21,7 +21,10 @@ use crate::table::{Handle, lock};
 pub(crate) enum Guard {
     Lock(LockGuard),
     /// The names are sorted.
-    Locks(MultiLockGuard, Vec<String>),
+    Locks {
+        guard: MultiLockGuard,
+        names: Vec<String>,
+    },
     Permit(Permit),
     Term(Leadership),
     Run(ScheduledRun),
@@ -34,7 +37,7 @@ impl Guard {
     pub(crate) fn view(&self) -> LeaseView {
         match self {
             Self::Lock(guard) => guard.view(),
-            Self::Locks(guard, _) => guard.view(),
+            Self::Locks { guard, .. } => guard.view(),
             Self::Permit(permit) => permit.view(),
             Self::Term(term) => term.view(),
             Self::Run(run) => run.lease.clone(),
@@ -54,7 +57,7 @@ impl Guard {
     /// Returns the fields that describe this kind of lease to the host.
     pub(super) fn describe(&self, name: &str) -> Value {
         match self {
-            Self::Lock(_) | Self::Locks(..) | Self::Term(_) => json!({}),
+            Self::Lock(_) | Self::Locks { .. } | Self::Term(_) => json!({}),
             Self::Permit(permit) => json!({"slot": permit.slot()}),
             Self::Run(run) => {
                 let due = run.due.as_millisecond();
@@ -126,7 +129,7 @@ impl HeldLease {
     /// Returns the names that the user gave to the locks or the service.
     pub(crate) fn names(&self) -> Vec<String> {
         match self.guard().as_deref() {
-            Ok(Guard::Locks(_, names)) => names.clone(),
+            Ok(Guard::Locks { names, .. }) => names.clone(),
             _ => vec![self.terms.name.to_string()],
         }
     }
@@ -134,13 +137,13 @@ impl HeldLease {
     /// Returns the leases to fence, of which only a multi-lock has several.
     pub(crate) fn parts(&self) -> Result<Vec<Lease>, Error> {
         match &*self.guard()? {
-            Guard::Locks(_, names) => names.iter().map(|name| self.part(name)).collect(),
+            Guard::Locks { names, .. } => names.iter().map(|name| self.part(name)).collect(),
             _ => Ok(vec![self.lease()?.clone()]),
         }
     }
 
     pub(crate) fn part(&self, name: &str) -> Result<Lease, Error> {
-        let Guard::Locks(guard, _) = &*self.guard()? else {
+        let Guard::Locks { guard, .. } = &*self.guard()? else {
             return Err(requires("several locks"));
         };
         let view = guard

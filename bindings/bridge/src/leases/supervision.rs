@@ -42,7 +42,7 @@ impl Leases {
             warn!(name, "the lock wasn't released after it was lost; releasing it now");
             return self.finish(held.handle, None);
         }
-        let Some(patience) = held.terms.abandon_after else {
+        let Some(abandon_after) = held.terms.abandon_after else {
             return error!(
                 name,
                 "{STUCK}; it won't start again until it returns or this process exits, unless you \
@@ -50,7 +50,7 @@ impl Leases {
             );
         };
         error!(name, "{STUCK}");
-        sleep(patience).await;
+        sleep(abandon_after).await;
         self.outlast_trust(held).await;
         warn!(name, "giving up the lease of stuck work, so that another member can take over");
         self.end(held, None);
@@ -152,12 +152,12 @@ async fn end_when_due(held: &HeldLease) {
 }
 
 fn timed_out(problem: &str, leases: &[Arc<HeldLease>]) -> Option<Error> {
-    const LISTED: usize = 10;
+    const MAX_LISTED: usize = 10;
     if leases.is_empty() {
         return None;
     }
-    let names: Vec<_> = leases.iter().take(LISTED).map(|lease| lease.name()).collect();
-    let more = if leases.len() > LISTED { ", …" } else { "" };
+    let names: Vec<_> = leases.iter().take(MAX_LISTED).map(|lease| lease.name()).collect();
+    let more = if leases.len() > MAX_LISTED { ", …" } else { "" };
     let message = format!("{problem}: {}{more}", names.join(", "));
     Some(Error::new(Kind::Timeout, message))
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::leases::{Guard, Leases, Terms};
+use crate::leases::{Finished, Guard, Leases, Terms};
 use crate::metrics;
 use crate::registry::{Entry, Registry};
 
@@ -67,10 +67,11 @@ impl Worker {
         let _cancel_on_drop = canceled.drop_guard();
         self.registry.track(work, self.service.id, held.clone());
 
-        let (result, guard) = finished.await?;
+        let Finished { result, guard } = finished.await?;
         let outcome = if result.is_ok() { "ok" } else { "error" };
         metrics::record_work(&self.service.label, outcome, started.elapsed());
-        if let (Ok(()), Some(guard)) = (&result, &guard)
+        if result.is_ok()
+            && let Some(guard) = &guard
             && !matches!(**guard, Guard::Run(_))
             && !held.is_draining()
         {
