@@ -24,7 +24,8 @@ pub(super) async fn timing(
     clocks: impl AsyncFn() -> anyhow::Result<Vec<SystemTime>>,
 ) -> anyhow::Result<()> {
     let mut trips = Vec::new();
-    let mut offset = (Duration::ZERO, "");
+    let mut max_ahead = Duration::ZERO;
+    let mut max_behind = Duration::ZERO;
     for _ in 0..SAMPLES {
         let sent = SystemTime::now();
         let started = Instant::now();
@@ -34,17 +35,18 @@ pub(super) async fn timing(
         // Only count a reading as skew if it falls outside the time the request was in flight, so
         // latency isn't mistaken for skew.
         for clock in clocks {
-            let ahead = clock.duration_since(received).unwrap_or_default();
-            let behind = sent.duration_since(clock).unwrap_or_default();
-            offset = offset.max((ahead, "ahead of")).max((behind, "behind"));
+            max_ahead = max_ahead.max(clock.duration_since(received).unwrap_or_default());
+            max_behind = max_behind.max(sent.duration_since(clock).unwrap_or_default());
         }
     }
 
     round_trip(report, &mut trips);
-    let (offset, direction) = offset;
+    let offset = max_ahead.max(max_behind);
     if offset < MAX_OFFSET {
-        report.ok("clock", format!("within {:.0?} of the local clock", offset + trips[0]));
+        let fastest_trip = trips[0];
+        report.ok("clock", format!("within {:.0?} of the local clock", offset + fastest_trip));
     } else {
+        let direction = if max_ahead > max_behind { "ahead of" } else { "behind" };
         report
             .warning("clock", format!("{offset:.1?} {direction} the local clock"))
             .means(
@@ -107,12 +109,12 @@ pub(super) fn not_primary(report: &mut Report, found: &str) {
     );
 }
 
-pub(super) fn max_ttl(report: &mut Report, stored: Duration, ours: Duration) {
-    if stored == ours {
-        return report.ok("settings", format!("max_ttl is {ours:?}"));
+pub(super) fn max_ttl(report: &mut Report, stored: Duration, configured: Duration) {
+    if stored == configured {
+        return report.ok("settings", format!("max_ttl is {configured:?}"));
     }
-    let found = format!("max_ttl is {stored:?} in the store, but this URL uses {ours:?}");
-    if stored < ours {
+    let found = format!("max_ttl is {stored:?} in the store, but this URL uses {configured:?}");
+    if stored < configured {
         return report
             .note("settings", found)
             .means(format!(
@@ -120,7 +122,7 @@ pub(super) fn max_ttl(report: &mut Report, stored: Duration, ours: Duration) {
                  URL."
             ))
             .fix(format!(
-                "once every process uses this value, run `coordinator store max-ttl {ours:?}`"
+                "once every process uses this value, run `coordinator store max-ttl {configured:?}`"
             ));
     }
     report
@@ -172,12 +174,12 @@ pub(super) fn contradicts_promise(report: &mut Report, found: &str, fix: &str) {
         .fix(format!("{fix}, or run `coordinator store lossless off`"));
 }
 
-pub(super) fn quarantine(report: &mut Report, rest: Duration) {
-    if rest.is_zero() {
+pub(super) fn quarantine(report: &mut Report, remaining: Duration) {
+    if remaining.is_zero() {
         return report.ok("quarantine", "none");
     }
     report
-        .note("quarantine", format!("no new leases for {rest:.0?}"))
+        .note("quarantine", format!("no new leases for {remaining:.0?}"))
         .means("The store is new or may have lost data, so it waits for any lost leases to expire.")
         .fix("wait; if no process has connected yet, start one to begin the countdown");
 }
@@ -242,7 +244,7 @@ pub(super) fn members(report: &mut Report, group: &Group, members: impl Iterator
         by_settings.entry(settings).or_default().push(member.name);
         // Python and Node members of the same version advertise a format that is higher by two.
         let is_holding = coordinator_core::__private::HOLDING_FORMATS.contains(&member.format);
-        formats.insert(member.format - 2 * u16::from(is_holding));
+        formats.insert(if is_holding { member.format - 2 } else { member.format });
     }
 
     if by_settings.is_empty() {

@@ -28,7 +28,8 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     let connected = match Probe::connect(config.clone()).await {
         Ok(mut probe) => {
             version(report, &probe);
-            if locks::examine(report, &mut probe).await? {
+            let is_locked = locks::examine(report, &mut probe).await?;
+            if is_locked {
                 return Ok(());
             }
             // The user may have only one connection left.

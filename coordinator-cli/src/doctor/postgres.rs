@@ -139,18 +139,19 @@ fn pooler(report: &mut Report, path: NetworkPath, server: &Server) {
              a separate pool; your application can keep using the pooler",
         );
     // These defaults only matter behind a pooler, because direct sessions override them.
-    let set = |setting| format!("`alter role {} set default_transaction_{setting}`", server.role);
+    let alter_role =
+        |setting| format!("`alter role {} set default_transaction_{setting}`", server.role);
     if server.isolation != "read committed" {
         report
             .warning("settings", format!("the default isolation level is {}", server.isolation))
             .means("Concurrent updates to the same rows will fail.")
-            .fix(set("isolation = 'read committed'"));
+            .fix(alter_role("isolation = 'read committed'"));
     }
     if server.is_read_only {
         report
             .problem("writes", "transactions are read-only")
             .means(NO_START)
-            .fix(set("read_only = off"));
+            .fix(alter_role("read_only = off"));
     }
 }
 
@@ -164,11 +165,12 @@ async fn schema(
     let schema = &config.schema;
     let role = &server.role;
     let needed = Probe::SCHEMA_VERSION;
-    let print = format!("the output of `coordinator migrate --print --role {role}` for this URL");
-    let grant = format!("have the schema's owner apply {print}");
+    let migration_script =
+        format!("the output of `coordinator migrate --print --role {role}` for this URL");
+    let grant_fix = format!("have the schema's owner apply {migration_script}");
     let version = match probe.schema_version().await {
         Err(ConnectError::NoRights { missing }) => {
-            report.problem("rights", missing).means(NO_START).fix(grant);
+            report.problem("rights", missing).means(NO_START).fix(grant_fix);
             return Ok(false);
         }
         version => version?,
@@ -189,7 +191,7 @@ async fn schema(
                 "Processes can't start because role {role} lacks the privileges to migrate \
                  the schema."
             ))
-            .fix(format!("have an administrator apply {print}"));
+            .fix(format!("have an administrator apply {migration_script}"));
     } else if config.migrate {
         report
             .note("schema", found)
@@ -212,7 +214,7 @@ async fn schema(
         report
             .problem("rights", format!("role {role} lacks {}", list(&missing)))
             .means("Operations that need these privileges will fail.")
-            .fix(grant);
+            .fix(grant_fix);
     }
     Ok(missing.is_empty())
 }
@@ -298,12 +300,15 @@ fn notifications(report: &mut Report, usage: f64) {
 }
 
 async fn sessions(report: &mut Report, probe: &Probe, path: NetworkPath) -> Result<()> {
-    let long = texts(probe, include_str!("postgres/long_transactions.sql")).await?;
-    if long.is_empty() {
+    let long_transactions = texts(probe, include_str!("postgres/long_transactions.sql")).await?;
+    if long_transactions.is_empty() {
         report.ok("transactions", "none older than 5 minutes are visible to this role");
     } else {
         report
-            .warning("transactions", format!("open for over 5 minutes: {}", list(&long)))
+            .warning(
+                "transactions",
+                format!("open for over 5 minutes: {}", list(&long_transactions)),
+            )
             .means("Long-running transactions slow down renewals and can delay durable messages.")
             .fix("commit or roll them back, or run `select pg_terminate_backend(PID)`");
     }

@@ -13,6 +13,7 @@ use super::hosts::{self, Role};
 use super::report::Report;
 
 const CONNECTIONS_PER_PROCESS: u64 = 5;
+const MIB: u64 = 1024 * 1024;
 
 pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Result<()> {
     let config = &RedisConfig::from_url(url)?;
@@ -108,7 +109,8 @@ async fn server(report: &mut Report, probe: &Probe) -> Result<()> {
         Err(ConnectError::Evicts { host, policy }) => {
             Some(format!("{host} has maxmemory-policy {policy}"))
         }
-        other => other.map(|()| None)?,
+        Err(error) => return Err(error.into()),
+        Ok(()) => None,
     };
     let version = match probe.setting("valkey_version") {
         Some(version) => format!("Valkey {version}"),
@@ -241,9 +243,9 @@ fn capacity(report: &mut Report, host: &str, info: &str) {
     let text = |name| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let number = |name| text(name)?.parse::<u64>().ok();
     if let (Some(used), Some(limit)) = (number("used_memory"), number("maxmemory")) {
-        let found = format!("{} of {} MiB in use at {host}", used >> 20, limit >> 20);
+        let found = format!("{} of {} MiB in use at {host}", used / MIB, limit / MIB);
         if limit == 0 {
-            report.ok("memory", format!("{} MiB in use at {host}, no limit", used >> 20));
+            report.ok("memory", format!("{} MiB in use at {host}, no limit", used / MIB));
         } else if used < limit / 10 * 9 {
             report.ok("memory", found);
         } else {

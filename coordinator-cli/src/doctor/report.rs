@@ -8,6 +8,8 @@ use serde::Serialize;
 
 /// The column where a finding's text starts.
 const INDENT: usize = 27;
+/// Text is wrapped to at least this width, even in a narrower terminal.
+const MIN_COLUMNS: u16 = 60;
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -98,8 +100,9 @@ impl Report {
         let is_terminal = stdout().is_terminal();
         let has_colors =
             is_terminal && env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        let size = is_terminal.then(crossterm::terminal::size).and_then(Result::ok);
-        let width = size.map_or(usize::MAX, |(columns, _)| columns.max(60).into()) - INDENT;
+        let size = if is_terminal { crossterm::terminal::size().ok() } else { None };
+        let width =
+            size.map_or(usize::MAX, |(columns, _)| columns.max(MIN_COLUMNS).into()) - INDENT;
 
         let mut lines = vec![self.store.clone(), String::new()];
         for finding in &self.findings {

@@ -19,7 +19,7 @@ use super::report::Report;
 pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Result<()> {
     let config = SqliteConfig::from_url(url)?;
     let file = config.path().canonicalize().or_else(|_| std::path::absolute(config.path()))?;
-    let run = with_suffix(&file, "-run");
+    let run_directory = with_suffix(&file, "-run");
     let path = file.display();
     let folder = file.parent().unwrap_or(Path::new("/"));
     ensure!(
@@ -28,7 +28,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         folder.display()
     );
     ensure!(
-        file.metadata().ok().is_none_or(|found| found.is_file()),
+        file.metadata().ok().is_none_or(|metadata| metadata.is_file()),
         "`{path}` is not a file; use a URL such as sqlite:fleet.db"
     );
 
@@ -36,11 +36,11 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     report.ok("version", format!("SQLite {} (single machine only)", sqlite_version()));
     #[cfg(unix)]
     {
-        permissions(report, &file, &run, folder);
+        permissions(report, &file, &run_directory, folder);
         disk(report, folder)?;
     }
 
-    let processes: Vec<_> = run
+    let processes: Vec<_> = run_directory
         .read_dir()
         .into_iter()
         .flatten()
@@ -53,18 +53,18 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     }
 
     // If processes are using the store, a missing file means that they have lost their data.
-    let size = file.metadata().map(|file| file.len()).ok();
+    let size = file.metadata().map(|metadata| metadata.len()).ok();
     if size.unwrap_or(0) == 0 && names.is_empty() {
-        let state = size.map_or("does not exist", |_| "is empty");
+        let state = if size.is_some() { "is empty" } else { "does not exist" };
         report
             .note("file", format!("`{path}` {state}"))
             .means("The next process to start will create the store.");
         return Ok(());
     }
 
-    // Such a file can be read, but no process would start.
+    // A hard link without a `-run` directory can be read, but no process would start.
     #[cfg(unix)]
-    if !run.join("lock").exists()
+    if !run_directory.join("lock").exists()
         && file
             .metadata()
             .is_ok_and(|metadata| std::os::unix::fs::MetadataExt::nlink(&metadata) > 1)
@@ -106,11 +106,12 @@ async fn open(report: &mut Report, config: SqliteConfig, file: &Path, group: &Gr
 
 /// Returns the PID of a pipe's reader. Opening the pipe fails if that process has exited.
 fn reader_of(pipe: &Path) -> Option<u32> {
-    let process = pipe.file_name()?.to_str()?.split_once('-')?.0.parse().ok()?;
+    let (pid, _) = pipe.file_name()?.to_str()?.split_once('-')?;
+    let pid = pid.parse().ok()?;
     let mut options = File::options();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, nix::libc::O_NONBLOCK);
-    options.write(true).open(pipe).is_ok().then_some(process)
+    options.write(true).open(pipe).is_ok().then_some(pid)
 }
 
 async fn fleet(report: &mut Report, backend: Backend, group: &Group) -> Result<()> {
@@ -124,14 +125,14 @@ async fn fleet(report: &mut Report, backend: Backend, group: &Group) -> Result<(
             ClaimId::new(1),
             MIN_TTL,
         );
-        let rest = match locks.renew(&claim.untrusted(), FencingToken::new(1)).await {
+        let remaining = match locks.renew(&claim.untrusted(), FencingToken::new(1)).await {
             Ok(_) => Duration::ZERO,
             Err(error) => match error.kind() {
                 ErrorKind::Quarantined { ends_within } => ends_within,
                 _ => return Err(error.into()),
             },
         };
-        common::quarantine(report, rest);
+        common::quarantine(report, remaining);
     }
     if let Some(members) = backend.members {
         common::members(report, group, Member::live_in(&members.snapshot(group).await?));
@@ -140,15 +141,18 @@ async fn fleet(report: &mut Report, backend: Backend, group: &Group) -> Result<(
 }
 
 #[cfg(unix)]
-fn permissions(report: &mut Report, file: &Path, run: &Path, folder: &Path) {
+fn permissions(report: &mut Report, file: &Path, run_directory: &Path, folder: &Path) {
     use std::os::unix::fs::MetadataExt as _;
 
     use nix::unistd::{AccessFlags, access};
 
+    const ROOT: u32 = 0;
+    const GROUP_OR_WORLD_WRITABLE: u32 = 0o022;
+
     let journal = with_suffix(file, "-journal");
     let [lock, users, max_ttl, clock] =
-        ["lock", "users", "max_ttl", "clock"].map(|name| run.join(name));
-    let needed = [file, &journal, run, &lock, &users, &max_ttl, &clock];
+        ["lock", "users", "max_ttl", "clock"].map(|name| run_directory.join(name));
+    let needed = [file, &journal, run_directory, &lock, &users, &max_ttl, &clock];
     // For a missing file, check the closest existing ancestor.
     let needed =
         needed.map(|path| path.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(folder));
@@ -165,12 +169,14 @@ fn permissions(report: &mut Report, file: &Path, run: &Path, folder: &Path) {
 
     let denied = paths_where(&|path| access(path, AccessFlags::W_OK).is_err());
     // Root can write to anything, so also check that the file's owner has write access.
-    let owner = file.metadata().map_or(0, |found| found.uid());
+    let owner = file.metadata().map_or(ROOT, |metadata| metadata.uid());
     let root_only = paths_where(&|path| {
-        path.metadata().is_ok_and(|metadata| metadata.uid() == 0 && metadata.mode() & 0o022 == 0)
+        path.metadata().is_ok_and(|metadata| {
+            metadata.uid() == ROOT && metadata.mode() & GROUP_OR_WORLD_WRITABLE == 0
+        })
     });
 
-    if denied.is_empty() && owner != 0 && !root_only.is_empty() {
+    if denied.is_empty() && owner != ROOT && !root_only.is_empty() {
         let names = common::list(&root_only);
         return report
             .warning(

@@ -105,7 +105,7 @@ impl Tail {
         note(&format!("listening to topic `{topic}` in group `{}`", operator.group()));
 
         let mut count = 0;
-        while Some(count) != self.limit {
+        while self.limit.is_none_or(|limit| count < limit) {
             match messages.next().await.context("the subscription was closed")? {
                 Incoming::Message(message) => {
                     self.print(&message)?;

@@ -153,13 +153,14 @@ async fn read(operator: &Operator, keyspace: &Keyspace) -> Result<Vec<Checkpoint
 }
 
 async fn list(operator: &Operator, keyspace: Option<&str>, output: Output) -> Result<()> {
-    let mut all = Vec::new();
+    let mut checkpoints = Vec::new();
     let keyspaces = fleet::keyspaces(operator, keyspace).await?;
     for keyspace in &keyspaces {
-        all.extend(read(operator, keyspace).await?);
+        checkpoints.extend(read(operator, keyspace).await?);
     }
-    let what = if keyspaces.iter().any(|keyspace| keyspace.item_set) { "WORK" } else { "SHARD" };
-    let rows = all.iter().map(|checkpoint| {
+    let work_header =
+        if keyspaces.iter().any(|keyspace| keyspace.item_set) { "WORK" } else { "SHARD" };
+    let rows = checkpoints.iter().map(|checkpoint| {
         [
             checkpoint.work.to_string(),
             checkpoint.token.to_string(),
@@ -170,7 +171,7 @@ async fn list(operator: &Operator, keyspace: Option<&str>, output: Output) -> Re
         Some(name) => format!("keyspace `{name}` has no checkpoints"),
         None => group_has_no(operator, "checkpoints"),
     };
-    output.table(&all, [what, "TOKEN", "POSITION"], rows, &if_empty)
+    output.table(&checkpoints, [work_header, "TOKEN", "POSITION"], rows, &if_empty)
 }
 
 async fn show(operator: &Operator, name: &WorkName, output: Output) -> Result<()> {

@@ -134,13 +134,9 @@ fn mark(fleet: &mut Fleet, controls: &Controls) {
 }
 
 fn list(fleet: &Fleet, controls: &Controls) -> Vec<Control> {
-    let frozen = controls.frozen.iter().map(|name| Some(name.to_string()));
-    let freezes = controls
-        .all_frozen
-        .then_some(None)
-        .into_iter()
-        .chain(frozen)
-        .map(|name| Control { kind: Kind::Freeze, name, target: None, unmet: None });
+    let freeze = |name| Control { kind: Kind::Freeze, name, target: None, unmet: None };
+    let global_freeze = controls.all_frozen.then(|| freeze(None));
+    let freezes = controls.frozen.iter().map(|name| freeze(Some(name.to_string())));
     let cordons = controls.cordons.iter().map(|id| Control {
         kind: Kind::Cordon,
         name: Some(id.to_string()),
@@ -158,7 +154,7 @@ fn list(fleet: &Fleet, controls: &Controls) -> Vec<Control> {
             unmet: unmet_pin(fleet, keyspace.as_str(), work, target),
         })
     });
-    freezes.chain(cordons).chain(pins).collect()
+    global_freeze.into_iter().chain(freezes).chain(cordons).chain(pins).collect()
 }
 
 fn unmet_pin(fleet: &Fleet, keyspace: &str, work: &Work, target: &PinTarget) -> Option<String> {

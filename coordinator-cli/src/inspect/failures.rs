@@ -146,48 +146,55 @@ fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
         return if is_live { vec![failure] } else { Vec::new() };
     }
 
-    let keyspace =
-        fleet.keyspaces.iter_mut().find(|keyspace| keyspace.name == report.keyspace.as_str());
     let is_current = is_live || (is_recent && !is_about_list);
-    let Some(keyspace) = keyspace.filter(|_| is_current) else {
+    if !is_current {
+        return Vec::new();
+    }
+    let Some(keyspace) =
+        fleet.keyspaces.iter_mut().find(|keyspace| keyspace.name == report.keyspace.as_str())
+    else {
         return Vec::new();
     };
 
     let unnamed = report.total.saturating_sub(report.work.len());
     let mut failing = Vec::new();
     let mut moved = Vec::new();
-    for (work, failures) in report.work {
+    for (work, streak) in report.work {
         match keyspace.find_mut(&work) {
             Some(shard) if is_live && shard.owner.as_ref() == Some(&member) => {
                 shard.error = Some(report.error.clone());
-                failing.push((work, failures));
+                failing.push((work, streak));
             }
-            _ => moved.push((work, failures)),
+            _ => moved.push((work, streak)),
         }
     }
 
     // Assume that the unnamed work is still there, as far as the member owns enough of it.
     let owned = if is_live { keyspace.owned_by(&member) } else { 0 };
-    let unnamed_failing = unnamed.min(owned - failing.len().min(owned));
-    let parts = [
-        (Kind::Failing, failing.len() + unnamed_failing, failing),
-        (Kind::Moved, moved.len() + unnamed - unnamed_failing, moved),
-        (Kind::List, usize::from(is_about_list), Vec::new()),
-    ];
+    let unnamed_failing = unnamed.min(owned.saturating_sub(failing.len()));
+    let failing_count = failing.len() + unnamed_failing;
+    let moved_count = moved.len() + unnamed - unnamed_failing;
 
-    parts
-        .into_iter()
-        .filter(|(_, count, _)| *count > 0)
-        .map(|(kind, count, work)| Failure {
-            keyspace: keyspace.name.clone(),
-            member: member.clone(),
-            kind,
-            work,
-            count,
-            at: time_of(report.at),
-            error: report.error.clone(),
-        })
-        .collect()
+    let failure = |kind, work, count| Failure {
+        keyspace: keyspace.name.clone(),
+        member: member.clone(),
+        kind,
+        work,
+        count,
+        at: time_of(report.at),
+        error: report.error.clone(),
+    };
+    let mut failures = Vec::new();
+    if failing_count > 0 {
+        failures.push(failure(Kind::Failing, failing, failing_count));
+    }
+    if moved_count > 0 {
+        failures.push(failure(Kind::Moved, moved, moved_count));
+    }
+    if is_about_list {
+        failures.push(failure(Kind::List, Vec::new(), 1));
+    }
+    failures
 }
 
 /// Returns how many of a keyspace's shards or items are failing.

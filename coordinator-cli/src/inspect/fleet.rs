@@ -248,14 +248,14 @@ pub(super) async fn snapshot(operator: &Operator) -> Result<Snapshot> {
 /// Finds a live member by its full name or the short form shown in tables.
 pub(super) fn live_member<'a>(
     operator: &Operator,
-    all: &'a Snapshot,
+    snapshot: &'a Snapshot,
     name: &str,
 ) -> Result<&'a coordinator_core::Member> {
-    let found = all
+    let found = snapshot
         .live()
         .find(|member| member.id.as_str() == name)
-        .or_else(|| all.live().find(|member| readable(member.id.as_str()) == name));
-    let names = all.live().map(|member| member.id.as_str());
+        .or_else(|| snapshot.live().find(|member| readable(member.id.as_str()) == name));
+    let names = snapshot.live().map(|member| member.id.as_str());
     found.ok_or_else(|| unknown(operator, "live member", name, names))
 }
 
@@ -283,20 +283,23 @@ impl Fleet {
         let snapshot = snapshot(operator).await?;
         let members = snapshot.live().map(|member| {
             let entry = (member.id.clone(), member.incarnation);
-            let owned = |item_sets| {
-                documents
-                    .iter()
-                    .filter(|(_, document)| document.is_item_set() == item_sets)
-                    .map(|(_, document)| document.shards_of(&entry).count())
-                    .sum()
-            };
+            let mut shards = 0;
+            let mut items = 0;
+            for (_, document) in &documents {
+                let owned = document.shards_of(&entry).count();
+                if document.is_item_set() {
+                    items += owned;
+                } else {
+                    shards += owned;
+                }
+            }
             Member {
                 name: member.id.to_string(),
                 since: time_of(member.incarnation.get()),
                 zone: member.profile.zone.clone(),
                 weight: member.profile.weight,
-                shards: owned(false),
-                items: owned(true),
+                shards,
+                items,
                 cordoned: false,
                 unconfirmed: member.unconfirmed,
                 metadata: member.profile.metadata.clone(),
@@ -367,15 +370,18 @@ pub(super) fn unknown(
     operator: &Operator,
     what: &str,
     name: &str,
-    known: impl Iterator<Item = impl AsRef<str>>,
+    choices: impl Iterator<Item = impl AsRef<str>>,
 ) -> anyhow::Error {
+    const MAX_CHOICES: usize = 10;
+
     let name = excerpt(name);
-    let mut known: Vec<_> = known.take(11).map(|name| readable(name.as_ref())).collect();
-    if known.is_empty() {
+    let mut choices: Vec<_> =
+        choices.take(MAX_CHOICES + 1).map(|name| readable(name.as_ref())).collect();
+    if choices.is_empty() {
         return anyhow!(group_has_no(operator, &format!("{what} `{name}`")));
     }
-    if let Some(last) = known.get_mut(10) {
+    if let Some(last) = choices.get_mut(MAX_CHOICES) {
         "…".clone_into(last);
     }
-    anyhow!("there is no {what} `{name}`; choose from: {}", known.join(", "))
+    anyhow!("there is no {what} `{name}`; choose from: {}", choices.join(", "))
 }

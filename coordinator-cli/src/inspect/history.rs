@@ -18,7 +18,7 @@ use crate::failure::Failure;
 pub(super) const HISTORY_HINT: &str =
     "only `coordinator exec` and nodes built with `keep_history()` record changes";
 /// Shard moves with the same cause are merged if they fall within this window.
-const SAME_CHANGE: SignedDuration = SignedDuration::from_secs(10);
+const MERGE_WINDOW: SignedDuration = SignedDuration::from_secs(10);
 
 #[derive(Serialize)]
 struct Change {
@@ -104,16 +104,15 @@ pub(super) async fn summaries(operator: &Operator, limit: usize) -> Result<Vec<S
     let mut summaries = Vec::<Summary>::new();
     for change in changes(operator).await?.into_iter().rev() {
         let Change { at, kind, name, shards, from, to, cause, .. } = change;
-        let same = summaries
-            .iter_mut()
-            .rfind(|summary| (&summary.name, &summary.cause) == (&name, &cause));
-        if let Some(same) = same
+        let same_cause =
+            summaries.iter_mut().rfind(|summary| summary.name == name && summary.cause == cause);
+        if let Some(summary) = same_cause
             && !shards.is_empty()
-            && same.at.duration_since(at) <= SAME_CHANGE
+            && summary.at.duration_since(at) <= MERGE_WINDOW
         {
-            same.shards.extend(shards);
-            same.from.extend(from);
-            same.to.extend(to);
+            summary.shards.extend(shards);
+            summary.from.extend(from);
+            summary.to.extend(to);
         } else if summaries.len() < limit {
             summaries.push(Summary {
                 at,

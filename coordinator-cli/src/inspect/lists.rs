@@ -101,31 +101,43 @@ impl Shards {
         } else {
             "the group only has item sets; use `coordinator items`".to_owned()
         };
-        let mut rows = BTreeMap::<_, Vec<_>>::new();
+
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
         for keyspace in &keyspaces {
             for shard in &keyspace.shards {
-                let key = (
-                    &keyspace.name,
-                    &shard.owner,
-                    shard.describe_state(),
-                    &shard.pin,
-                    &shard.error,
-                );
-                rows.entry(key).or_default().push(shard.number);
+                let group = ShardGroup {
+                    keyspace: &keyspace.name,
+                    owner: shard.owner.as_deref(),
+                    state: shard.describe_state(),
+                    pin: shard.pin.as_deref(),
+                    error: shard.error.as_deref(),
+                };
+                groups.entry(group).or_default().push(shard.number);
             }
         }
-        let rows = rows.into_iter().map(|((name, owner, state, pin, error), shards)| {
+
+        let rows = groups.into_iter().map(|(group, shards)| {
             [
-                name.clone(),
-                owner.clone().unwrap_or_default(),
-                state,
-                pin.clone().unwrap_or_default(),
+                group.keyspace.to_owned(),
+                group.owner.unwrap_or_default().to_owned(),
+                group.state,
+                group.pin.unwrap_or_default().to_owned(),
                 shards.len().to_string(),
                 ranges(&shards),
-                error.clone().unwrap_or_default(),
+                group.error.unwrap_or_default().to_owned(),
             ]
         });
         let header = ["KEYSPACE", "OWNER", "STATE", "PIN", "COUNT", "SHARDS", "ERROR"];
         self.output.optional(&["PIN", "ERROR"]).table(&keyspaces, header, rows, &if_empty)
     }
+}
+
+/// What the shards in one table row have in common. Rows are sorted by these fields, in order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ShardGroup<'a> {
+    keyspace: &'a str,
+    owner: Option<&'a str>,
+    state: String,
+    pin: Option<&'a str>,
+    error: Option<&'a str>,
 }

@@ -58,11 +58,12 @@ impl Lock {
 
 /// Returns the holders of every lock whose name starts with `prefix`, sorted by name and kind.
 pub(super) async fn read(operator: &Operator, prefix: &str) -> Result<Vec<Lock>> {
-    let start = Key::scoped(operator.group(), "lock", prefix);
-    start.check()?;
+    let lock_prefix = Key::scoped(operator.group(), "lock", prefix);
+    lock_prefix.check()?;
     // A store may scan the whole group for any prefix, so list all kinds in one request.
-    let group = &start.as_str()[..start.as_str().len() - "lock/".len() - prefix.len()];
-    let holders = part(operator.backend().locks.as_ref())?.holders(&group.into()).await?;
+    let group_prefix =
+        &lock_prefix.as_str()[..lock_prefix.as_str().len() - "lock/".len() - prefix.len()];
+    let holders = part(operator.backend().locks.as_ref())?.holders(&group_prefix.into()).await?;
     let mut locks: Vec<_> = holders
         .iter()
         .filter_map(|(key, holder)| Lock::parse(key, holder))

@@ -187,7 +187,8 @@ impl Metrics<'_> {
     }
 
     fn schedules(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let current = self.0.schedules.as_ref().filter(|_| self.0.schedules_error.is_none());
+        let is_stale = self.0.schedules_error.is_some();
+        let current = if is_stale { None } else { self.0.schedules.as_ref() };
         let up = [(vec![], u8::from(current.is_some()))];
         self.gauge(f, "schedules_up", "1 if the last read of the schedules succeeded.", up)?;
         let Some(schedules) = current else {

@@ -128,13 +128,13 @@ async fn poll_fleet(
     state: &watch::Sender<Overview>,
     mut marks: Marks,
 ) -> Infallible {
-    let mut took = Duration::ZERO;
+    let mut read_time = Duration::ZERO;
     loop {
         // Back off on a slow store, so that polling adds little load.
-        sleep(INTERVAL.max(took * 4)).await;
+        sleep(INTERVAL.max(read_time * 4)).await;
         let began = Instant::now();
         match refresh_fleet(operator, state, &mut marks).await {
-            Ok(()) => took = began.elapsed(),
+            Ok(()) => read_time = began.elapsed(),
             Err(error) => state.send_modify(|overview| {
                 overview.error = Some(with_causes(error.as_ref()));
                 overview.login_refused = LoginRefused::find(error.as_ref()).is_some();
@@ -220,9 +220,9 @@ async fn read_schedules(operator: &Operator) -> Result<Vec<ScheduleSummary>> {
     Ok(summarize(reports))
 }
 
-fn schedules_interval(count: usize, took: Duration) -> Duration {
+fn schedules_interval(count: usize, read_time: Duration) -> Duration {
     let by_count = INTERVAL_PER_SCHEDULE * count.try_into().unwrap_or(u32::MAX);
-    by_count.max(took * 10).clamp(INTERVAL, MAX_SCHEDULES_INTERVAL)
+    by_count.max(read_time * 10).clamp(INTERVAL, MAX_SCHEDULES_INTERVAL)
 }
 
 #[cfg(test)]

@@ -112,11 +112,13 @@ pub(super) fn has_colors() -> bool {
 
 /// Escapes control characters and shortens generated member IDs to eight hex digits.
 pub(super) fn readable(text: &str) -> String {
+    const INSTANCE_LENGTH: usize = 36;
+
     let is_random = |id: &str| id.parse::<Instance>().is_ok();
     let parts: Vec<_> = text
         .split("member-")
         .enumerate()
-        .map(|(index, part)| match part.split_at_checked(36) {
+        .map(|(index, part)| match part.split_at_checked(INSTANCE_LENGTH) {
             Some((id, rest)) if index > 0 && is_random(id) => [&id[..8], rest].concat(),
             _ => part.to_owned(),
         })
@@ -133,7 +135,9 @@ pub(super) fn fit(text: &str, columns: usize) -> String {
     let mut text = text.to_owned();
     if width(&text) > columns {
         text = text.chars().take(columns).collect();
-        while width(&text) >= columns && text.pop().is_some() {}
+        while !text.is_empty() && width(&text) >= columns {
+            text.pop();
+        }
         text.push('…');
     }
     let padding = " ".repeat(columns.saturating_sub(width(&text)));

@@ -85,7 +85,7 @@ struct Format {
 }
 
 #[derive(Serialize)]
-struct Found<'a> {
+struct OwnerJson<'a> {
     #[serde(flatten)]
     work: Option<WorkId>,
     member: &'a str,
@@ -99,7 +99,7 @@ struct Found<'a> {
 impl Format {
     fn print(
         &self,
-        [what, role]: [&str; 2],
+        [name_header, member_header]: [&str; 2],
         name: String,
         work: Option<WorkId>,
         owner: &Owner,
@@ -115,7 +115,7 @@ impl Format {
             return print_data(value.as_bytes());
         }
 
-        let found = Found {
+        let json = OwnerJson {
             work,
             member: id.as_str(),
             token: owner.token.get(),
@@ -126,14 +126,14 @@ impl Format {
         let row = [
             name,
             id.to_string(),
-            found.token.to_string(),
+            json.token.to_string(),
             owner.zone.clone().unwrap_or_default(),
             label(owner.unconfirmed, UNCONFIRMED),
             pairs(metadata),
         ];
         self.output.optional(&["STATUS"]).table(
-            &found,
-            [what, role, "TOKEN", "ZONE", "STATUS", "METADATA"],
+            &json,
+            [name_header, member_header, "TOKEN", "ZONE", "STATUS", "METADATA"],
             [row].into_iter(),
             "",
         )

@@ -175,14 +175,14 @@ async fn wait_until_empty(operator: &Operator, id: &MemberId, limit: Duration) -
 
 async fn uncordon(operator: &Operator, name: &str, apply: Apply) -> Result<()> {
     // A cordon can outlive its member.
-    let mut known = operator.placement().controls().await?.cordons;
-    known.extend(fleet::snapshot(operator).await?.live().map(|member| member.id.clone()));
-    let id = known
+    let mut members = operator.placement().controls().await?.cordons;
+    members.extend(fleet::snapshot(operator).await?.live().map(|member| member.id.clone()));
+    let id = members
         .iter()
         .find(|id| id.as_str() == name)
-        .or_else(|| known.iter().find(|id| readable(id.as_str()) == name))
+        .or_else(|| members.iter().find(|id| readable(id.as_str()) == name))
         .ok_or_else(|| {
-            fleet::unknown(operator, "member", name, known.iter().map(MemberId::as_str))
+            fleet::unknown(operator, "member", name, members.iter().map(MemberId::as_str))
         })?;
     let done = format!("uncordoned {id}");
     let unchanged = format!("{id} is not cordoned");
@@ -240,10 +240,10 @@ impl Pin {
     fn target(&self, operator: &Operator, fleet: &Fleet) -> Result<PinTarget> {
         let Some(label) = &self.label else {
             let name = self.member.as_deref().unwrap_or_default();
+            let looks_like_label =
+                name.contains('=') && !fleet.members.iter().any(|member| member.name == name);
             ensure!(
-                self.force
-                    || !name.contains('=')
-                    || fleet.members.iter().any(|member| member.name == name),
+                self.force || !looks_like_label,
                 "there is no live member `{}`; to pin to a label, use --label",
                 excerpt(name)
             );

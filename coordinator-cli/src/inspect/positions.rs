@@ -71,12 +71,12 @@ impl Reset {
 
     async fn seed(&self, operator: &Operator) -> Result<()> {
         let (name, selected) = self.new.select(self.work.as_ref(), self.all.as_deref())?;
-        let existing = match self.work.as_ref().filter(|_| self.new.new_item) {
-            Some(item) => item.locate(operator).await.ok(),
-            None => None,
+        let existing = match &self.work {
+            Some(item) if self.new.new_item => item.locate(operator).await.ok(),
+            _ => None,
         };
-        let (name, previous) = if let Some(Located { keyspace, work }) =
-            existing.filter(|located| located.keyspace.item_set)
+        let (name, previous) = if let Some(Located { keyspace, work }) = existing
+            && keyspace.item_set
         {
             let previous = self.reset(operator, &keyspace, Some(&work)).await?;
             (keyspace.name, previous)
@@ -94,7 +94,10 @@ impl Reset {
         // A removed item keeps its checkpoint. Any other unknown name is probably a typo.
         if let Err(unknown) = located.current() {
             let stored = operator.placement().checkpoint(&*keyspace.name, work.clone()).await?;
-            stored.ok_or(unknown).inspect_err(|_| self.suggest_seeding())?;
+            if stored.is_none() {
+                self.suggest_seeding();
+                return Err(unknown);
+            }
         }
         let previous = match work {
             Work::Shard(shard) if !self.live => {
@@ -193,6 +196,7 @@ async fn ensure_unowned(operator: &Operator, name: &str, work: Option<&Work>) ->
             .iter()
             .filter(|shard| work.is_none_or(|work| *work == shard.work()))
             .filter_map(|shard| Some((shard, shard.owner.as_ref()?)));
+        // A confirmed owner sorts first, and makes waiting pointless.
         let Some((shard, owner)) = owned.min_by_key(|(shard, _)| shard.unconfirmed) else {
             return Ok(());
         };
@@ -224,8 +228,9 @@ impl Delete {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         for name in &self.items {
             let located = name.locate(operator).await?;
-            let (work, Work::Item(item)) = (located.id(), &located.work) else {
-                bail!("{} is a shard; use `coordinator checkpoint reset` instead", located.id());
+            let work = located.id();
+            let Work::Item(item) = &located.work else {
+                bail!("{work} is a shard; use `coordinator checkpoint reset` instead");
             };
             let previous = operator
                 .placement()
@@ -275,7 +280,7 @@ impl Resize {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let Keyspace { name, shards, .. } = fleet::keyspace(operator, &self.keyspace).await?;
         if let Some(owner) =
-            shards.into_iter().find_map(|shard| shard.owner.filter(|_| shard.unconfirmed))
+            shards.into_iter().filter(|shard| shard.unconfirmed).find_map(|shard| shard.owner)
         {
             note_wait(&owner);
         }

@@ -41,7 +41,7 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 
 impl Wait {
     /// Resends a request until it takes effect. Returns `false` on timeout.
-    async fn ask(
+    async fn send_until(
         &self,
         request: impl AsyncFn() -> Result<()>,
         is_done: impl AsyncFn() -> Result<bool>,
@@ -85,11 +85,12 @@ impl<'a> Term<'a> {
         wait: &Wait,
         request: impl AsyncFn() -> Result<()>,
     ) -> Result<Option<Holder>> {
-        let now = || holder(self.operator, &self.key);
-        let has_ended =
-            async || Ok(now().await?.is_none_or(|current| current.token != self.holder.token));
+        let current_holder = || holder(self.operator, &self.key);
+        let has_ended = async || {
+            Ok(current_holder().await?.is_none_or(|current| current.token != self.holder.token))
+        };
         ensure!(
-            wait.ask(request, has_ended).await?,
+            wait.send_until(request, has_ended).await?,
             "{} is still the leader after {:?} (--timeout); it may be finishing its work, \
              disconnected, or running an older version",
             self.holder.owner,
@@ -98,7 +99,7 @@ impl<'a> Term<'a> {
 
         let ended = Instant::now();
         loop {
-            let next = now().await?;
+            let next = current_holder().await?;
             if next.is_some() || ended.elapsed() > SUCCESSOR_TIMEOUT {
                 return Ok(next);
             }
@@ -121,8 +122,8 @@ async fn holder(operator: &Operator, key: &Key) -> Result<Option<Holder>> {
 }
 
 async fn member(operator: &Operator, name: &str) -> Result<Member> {
-    let all = fleet::snapshot(operator).await?;
-    fleet::live_member(operator, &all, name).cloned()
+    let snapshot = fleet::snapshot(operator).await?;
+    fleet::live_member(operator, &snapshot, name).cloned()
 }
 
 #[derive(clap::Args)]
@@ -174,16 +175,17 @@ impl Transfer {
         }
         require_bus(operator, STOP_THE_LEADER)?;
 
-        let asked = Cell::new(false);
+        let has_sent = Cell::new(false);
         let request = async || {
-            let sent = operator.ask_to_hand_over(term.key.clone(), to.clone()).await;
-            match (sent, asked.replace(true)) {
-                (Err(BusError::Rejected { source, .. }), asked) if source.is::<TransferError>() => {
-                    ensure!(asked, "{source}; {from} is still the leader");
+            let result = operator.ask_to_hand_over(term.key.clone(), to.clone()).await;
+            let is_resend = has_sent.replace(true);
+            match result {
+                Err(BusError::Rejected { source, .. }) if source.is::<TransferError>() => {
+                    ensure!(is_resend, "{source}; {from} is still the leader");
                     // The leader is already draining, so wait to see which member takes over.
                     Ok(())
                 }
-                (sent, _) => Ok(sent?),
+                result => Ok(result?),
             }
         };
 
@@ -215,21 +217,21 @@ impl Drain {
             "use `coordinator cordon` to move the member's shards, or stop it with SIGTERM",
         )?;
 
-        let record = async || {
+        let read_record = async || {
             let records = fleet::snapshot(operator).await?.members;
             let last = records.into_iter().rfind(|member| member.instance == instance);
             last.context("the member's record is no longer in the store")
         };
-        let is_gone = async || Ok(!matches!(record().await?.state, MemberState::Live { .. }));
+        let is_gone = async || Ok(!matches!(read_record().await?.state, MemberState::Live { .. }));
         let request = async || Ok(operator.ask_to_drain(instance).await?);
         ensure!(
-            self.wait.ask(request, is_gone).await?,
+            self.wait.send_until(request, is_gone).await?,
             "{id} is still a member after {:?} (--timeout); it may be finishing its work, or \
              it was built without `drain_on_request()`",
             self.wait.timeout
         );
 
-        let record = record().await?;
+        let record = read_record().await?;
         match record.state {
             MemberState::Ended { reason: EndReason::Left, .. }
                 if !crate::killed::is_marked(&record.profile) =>

@@ -23,11 +23,14 @@ use super::schedule_summary::ELECTION_PREFIX;
 const RED: u8 = 160;
 const YELLOW: u8 = 226;
 /// How long a shard is highlighted after it has moved.
-const FRESH: SignedDuration = SignedDuration::from_secs(5);
+const HIGHLIGHT_TIME: SignedDuration = SignedDuration::from_secs(5);
 /// The width of the left margin, which shows each row's first shard number.
 const GUTTER: usize = 6;
 /// The maximum height of a section in `status`.
 const SUMMARY_ROWS: usize = 8;
+const MAX_NAME_WIDTH: usize = 30;
+/// The width that a member's mark, load bar and status need, including the spaces between them.
+const MEMBER_DETAILS_WIDTH: usize = 28;
 
 type Lines = Vec<Line<'static>>;
 
@@ -58,20 +61,24 @@ impl Screen<'_> {
     pub(super) fn lines(&self, rows: usize) -> Lines {
         let mut sections = self.leading_sections();
         let keyspaces = &self.overview.keyspaces;
-        let room = (rows.saturating_sub(3 + 3 * sections.len()) / 2).max(1);
-        let mut lines = self.header(keyspaces.len().saturating_sub(room));
-        sections.extend(keyspaces.iter().take(room).map(Section::Shards));
+        // Reserve three rows for the header and the changes, and three for each leading section.
+        // A keyspace needs at least two.
+        let max_keyspaces = (rows.saturating_sub(3 + 3 * sections.len()) / 2).max(1);
+        let mut lines = self.header(keyspaces.len().saturating_sub(max_keyspaces));
+        sections.extend(keyspaces.iter().take(max_keyspaces).map(Section::Shards));
         sections.push(Section::Changes);
 
+        // A tall terminal gets a blank line between sections.
         let gap = usize::from(rows >= 8 * sections.len());
-        let mut left = rows.saturating_sub(lines.len() + sections.len() * (1 + gap));
+        let mut rows_left = rows.saturating_sub(lines.len() + sections.len() * (1 + gap));
         for (index, section) in sections.iter().enumerate() {
             // A section may use more than its share of the rows. Any rows it doesn't use go to
             // later sections.
-            let later = sections.len() - index - 1;
-            let share = (left * 2 / (2 + later)).min(left.saturating_sub(later));
+            let later_sections = sections.len() - index - 1;
+            let share = (rows_left * 2 / (2 + later_sections))
+                .min(rows_left.saturating_sub(later_sections));
             let (title, body) = self.section(*section, share.max(1));
-            left = left.saturating_sub(body.len());
+            rows_left = rows_left.saturating_sub(body.len());
             lines.extend(vec![Line::default(); gap]);
             lines.push(self.heading(title));
             lines.extend(body);
@@ -115,7 +122,7 @@ impl Screen<'_> {
         title + Span::raw(" ") + rule.dim()
     }
 
-    fn header(&self, hidden: usize) -> Lines {
+    fn header(&self, hidden_keyspaces: usize) -> Lines {
         let title = format!(" coordinator · {}", readable(&self.overview.group));
         let keys = format!("{} · q to quit ", time_of_day(Timestamp::now()));
         let title = fit(&title, self.columns.saturating_sub(width(&keys)));
@@ -125,10 +132,10 @@ impl Screen<'_> {
         } else {
             lines.extend(self.quarantine());
         }
-        if hidden > 0 {
-            let hidden = counted(hidden, "more keyspace");
+        if hidden_keyspaces > 0 {
+            let more = counted(hidden_keyspaces, "more keyspace");
             lines.push(
-                format!(" {hidden}; use `coordinator watch KEYSPACE` to select one").dim().into(),
+                format!(" {more}; use `coordinator watch KEYSPACE` to select one").dim().into(),
             );
         }
         lines
@@ -141,37 +148,43 @@ impl Screen<'_> {
 
     fn section(&self, section: Section<'_>, rows: usize) -> (Line<'static>, Lines) {
         let members = &self.overview.members;
-        let (title, body) = match section {
-            Section::Leases => return self.leases(rows),
-            Section::Failures => return self.failures(rows),
-            Section::Controls => return self.controls(rows),
-            Section::Members => (counted(members.len(), "member"), self.members(rows)),
-            Section::Schedules => return self.schedules(rows),
-            Section::Shards(set) if set.item_set => return self.items(set, rows),
-            Section::Shards(keyspace) => return self.shards(keyspace, rows),
-            Section::Changes => ("recent changes".to_owned(), self.changes(rows)),
-        };
-        (title.bold().into(), body)
+        match section {
+            Section::Leases => self.leases(rows),
+            Section::Failures => self.failures(rows),
+            Section::Controls => self.controls(rows),
+            Section::Members => {
+                (counted(members.len(), "member").bold().into(), self.members(rows))
+            }
+            Section::Schedules => self.schedules(rows),
+            Section::Shards(set) if set.item_set => self.items(set, rows),
+            Section::Shards(keyspace) => self.shards(keyspace, rows),
+            Section::Changes => ("recent changes".bold().into(), self.changes(rows)),
+        }
     }
 
     fn members(&self, rows: usize) -> Lines {
         let members = &self.overview.members;
-        let name_width =
-            members.iter().map(|member| width(&readable(&member.name))).max().unwrap_or(0).min(30);
+        let name_width = members
+            .iter()
+            .map(|member| width(&readable(&member.name)))
+            .max()
+            .unwrap_or(0)
+            .min(MAX_NAME_WIDTH);
         let load = |member: &Member| member.shards + member.items;
-        let most = members.iter().map(load).max().unwrap_or(0);
-        let digits = most.to_string().len();
-        let is_roomy = members.len() <= rows * (self.columns / (name_width + digits + 28));
+        let max_load = members.iter().map(load).max().unwrap_or(0);
+        let digits = max_load.to_string().len();
+        let roomy_width = name_width + digits + MEMBER_DETAILS_WIDTH;
+        let is_roomy = members.len() <= rows * (self.columns / roomy_width);
 
         let items = members.iter().map(|member| {
             let name = format!(" {}", fit(&readable(&member.name), name_width));
             let mut item =
                 Line::from(self.mark(&member.name, if is_roomy { 3 } else { 1 })) + Span::raw(name);
-            if most > 0 {
+            if max_load > 0 {
                 item.push_span(format!(" {:digits$}", load(member)).bold());
             }
-            if is_roomy && most > 0 {
-                let bar = "━".repeat((load(member) * 10).div_ceil(most));
+            if is_roomy && max_load > 0 {
+                let bar = "━".repeat((load(member) * 10).div_ceil(max_load));
                 let color = item.spans[0].style.bg.unwrap_or_default();
                 item.push_span(format!(" {bar:10}").fg(color));
             }
@@ -239,6 +252,7 @@ impl Screen<'_> {
     /// shards and shows their worst state.
     fn shards(&self, keyspace: &Keyspace, rows: usize) -> (Line<'static>, Lines) {
         let count = keyspace.shards.len();
+        // Round down to a power of two.
         let per_row =
             |width: usize| 1_usize << (self.columns.saturating_sub(GUTTER) / width).max(1).ilog2();
         let cell_width =
@@ -256,7 +270,7 @@ impl Screen<'_> {
                 let gap = usize::from(cell_width > 3);
                 line.push_span(match (per_cell, shard.state) {
                     _ if shard.error.is_some() => self.cell(shard, cell_width - gap),
-                    (2.., State::Owned) if is_fresh(shard) => "+".bold(),
+                    (2.., State::Owned) if has_just_moved(shard) => "+".bold(),
                     (2.., State::Owned) => Span::styled("▪", self.if_colored(Style::new().green())),
                     _ => self.cell(shard, cell_width - gap),
                 });
@@ -271,7 +285,7 @@ impl Screen<'_> {
         let sign = |sign| Span::styled(format!("{sign:^width$}"), self.style_of(shard.state));
         let mut cell = match (shard.state, &shard.owner) {
             (State::Owned, _) if shard.error.is_some() => sign('✗'),
-            (State::Owned, Some(owner)) if is_fresh(shard) => {
+            (State::Owned, Some(owner)) if has_just_moved(shard) => {
                 self.mark(owner, width).bold().reversed()
             }
             (State::Owned, Some(owner)) => self.mark(owner, width),
@@ -299,18 +313,21 @@ impl Screen<'_> {
         if cells.is_empty() {
             return vec![format!(" {HISTORY_HINT}").dim().into()];
         }
-        let widths = [0, 1].map(|column| {
-            let widest = cells.iter().map(|(_, texts)| width(&texts[column])).max().unwrap_or(0);
-            widest.min(self.columns * (3 + 2 * column) / 12)
-        });
+
+        let widest_subject = cells.iter().map(|(_, text)| width(&text.subject)).max().unwrap_or(0);
+        let widest_holders = cells.iter().map(|(_, text)| width(&text.holders)).max().unwrap_or(0);
+        let subject_width = widest_subject.min(self.columns / 4);
+        let holders_width = widest_holders.min(self.columns * 5 / 12);
         cells
             .iter()
-            .map(|(change, [subject, holders])| {
+            .map(|(change, ChangeText { subject, holders })| {
                 let time = format!(" {} ", time_of_day(change.at));
-                let rest = self.columns.saturating_sub(width(&time) + widths[0] + widths[1] + 4);
+                let rest =
+                    self.columns.saturating_sub(width(&time) + subject_width + holders_width + 4);
                 Line::from(vec![
                     time.dim(),
-                    format!("{}  {}  ", fit(subject, widths[0]), fit(holders, widths[1])).into(),
+                    format!("{}  {}  ", fit(subject, subject_width), fit(holders, holders_width))
+                        .into(),
                     fit(&readable(&change.cause), rest).dim(),
                 ])
             })
@@ -346,8 +363,13 @@ impl Screen<'_> {
     }
 }
 
-/// Formats a change's subject and its old and new holders.
-fn describe(change: &Summary) -> [String; 2] {
+struct ChangeText {
+    subject: String,
+    /// The old and new holders.
+    holders: String,
+}
+
+fn describe(change: &Summary) -> ChangeText {
     let subject = match change.shards.len() {
         0 if change.name.starts_with(ELECTION_PREFIX) => change.name.clone(),
         0 => format!("{} {}", change.kind, change.name),
@@ -359,14 +381,16 @@ fn describe(change: &Summary) -> [String; 2] {
         count => counted(count, "member"),
     };
     let holders = format!("{} → {}", side(&change.from), side(&change.to));
-    [readable(&subject), readable(&holders)]
+    ChangeText { subject: readable(&subject), holders: readable(&holders) }
 }
 
 /// Escapes a name and limits its width.
 fn short(name: &str) -> String {
-    fit(&readable(name), 30).trim_end().to_owned()
+    fit(&readable(name), MAX_NAME_WIDTH).trim_end().to_owned()
 }
 
-fn is_fresh(shard: &Shard) -> bool {
-    shard.token.is_some_and(|token| Timestamp::now().duration_since(time_of(token)) < FRESH)
+fn has_just_moved(shard: &Shard) -> bool {
+    shard
+        .token
+        .is_some_and(|token| Timestamp::now().duration_since(time_of(token)) < HIGHLIGHT_TIME)
 }

@@ -40,7 +40,9 @@ impl Arguments {
         })?;
         let (state, updates) = monitor::start(operator).await?;
 
-        let file = |kind, text: &'static str| get(move || async move { reply(kind, text.into()) });
+        let file = |content_type, text: &'static str| {
+            get(move || async move { reply(content_type, text.into()) })
+        };
         let mut routes = Router::new()
             .route("/", file("text/html", include_str!("page/page.html")))
             .route("/page.css", file("text/css", include_str!("page/page.css")))
@@ -103,10 +105,10 @@ fn json(value: impl Serialize) -> Result<Response, StatusCode> {
     Ok(reply("application/json", json))
 }
 
-fn reply(kind: &str, body: String) -> Response {
-    let kind = format!("{kind}; charset=utf-8");
+fn reply(content_type: &str, body: String) -> Response {
+    let content_type = format!("{content_type}; charset=utf-8");
     let headers = [
-        (header::CONTENT_TYPE, kind.as_str()),
+        (header::CONTENT_TYPE, content_type.as_str()),
         (header::CONTENT_SECURITY_POLICY, "default-src 'self'; img-src data:"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::CACHE_CONTROL, "no-store"),

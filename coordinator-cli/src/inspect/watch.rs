@@ -64,7 +64,11 @@ impl Arguments {
         let mut terminal = ratatui::try_init()?;
         let (sender, mut events) = mpsc::channel(16);
         std::thread::spawn(move || {
-            while event::read().is_ok_and(|event| sender.blocking_send(event).is_ok()) {}
+            while let Ok(event) = event::read() {
+                if sender.blocking_send(event).is_err() {
+                    break;
+                }
+            }
         });
         loop {
             let overview = self.latest(&mut state);

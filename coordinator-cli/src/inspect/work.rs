@@ -67,10 +67,10 @@ impl WorkName {
 
     /// Finds the keyspace. A shard must exist, but an item doesn't have to be in its set.
     pub(super) async fn locate(&self, operator: &Operator) -> Result<Located> {
-        let all = fleet::keyspaces(operator, None).await?;
+        let keyspaces = fleet::keyspaces(operator, None).await?;
         let Some((head, tail)) = self.0.rsplit_once('/') else {
-            let mut numbered = all.iter().filter(|keyspace| !keyspace.item_set);
-            return match (numbered.next(), numbered.next(), all.first()) {
+            let mut numbered = keyspaces.iter().filter(|keyspace| !keyspace.item_set);
+            return match (numbered.next(), numbered.next(), keyspaces.first()) {
                 (Some(only), None, _) => Located::new(only, &self.0),
                 (Some(first), ..) => bail!(
                     "the group has multiple keyspaces; specify one, such as {}/{}",
@@ -84,18 +84,20 @@ impl WorkName {
             };
         };
 
-        let readings = all.iter().filter_map(|keyspace| {
+        let candidates = keyspaces.iter().filter_map(|keyspace| {
             let rest = self.0.strip_prefix(&keyspace.name)?.strip_prefix('/')?;
             Some((Located::new(keyspace, rest), keyspace.name.len()))
         });
         // Prefer work that exists, and then the longest keyspace name.
-        let best = readings.max_by_key(|(located, length)| {
+        let best = candidates.max_by_key(|(located, length)| {
             (located.as_ref().is_ok_and(|located| located.current().is_ok()), *length)
         });
         let error = match best {
             Some((Ok(located), _)) => return Ok(located),
             Some((Err(error), _)) => error,
-            None => unknown(operator, "keyspace", head, all.iter().map(|keyspace| &keyspace.name)),
+            None => {
+                unknown(operator, "keyspace", head, keyspaces.iter().map(|keyspace| &keyspace.name))
+            }
         };
         // An argument that is neither a shard number nor an item is a usage error.
         Err(match tail.parse::<u16>() {

@@ -45,6 +45,7 @@ pub(super) async fn examine(report: &mut Report, probe: &mut Probe) -> Result<bo
         Some(table) => format!("`{table}` is locked"),
         None => "a backup lock is blocking commits".to_owned(),
     };
+
     let mut holders = Holders::read(probe, table.as_deref()).await?;
     sleep(SAMPLE_INTERVAL).await;
     holders.retain(&Holders::read(probe, table.as_deref()).await?);
@@ -94,7 +95,7 @@ async fn examine_rows(report: &mut Report, probe: &mut Probe) -> Result<()> {
     let mut suspects = suspects(&sessions, &[]);
     let mut fix = "commit the holder's transaction, or end it with `KILL`".to_owned();
     if sessions.sees_everyone {
-        suspects.retain(|session| session.rows_locked > Some(0));
+        suspects.retain(|session| session.rows_locked.is_some_and(|rows| rows > 0));
         suspects.sort_by_key(|session| Reverse(session.rows_locked));
     } else {
         fix.push_str("; to identify the holder, grant `PROCESS`");

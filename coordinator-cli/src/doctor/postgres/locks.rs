@@ -185,7 +185,7 @@ impl Sessions {
     /// Returns the sessions at the head of the queue that `pid` is waiting in.
     fn roots(&self, pid: i32) -> Vec<&Session> {
         let mut roots = Vec::new();
-        let mut seen = BTreeSet::from([pid]);
+        let mut visited = BTreeSet::from([pid]);
         let mut pending = vec![pid];
         while let Some(next) = pending.pop() {
             let Some(session) = self.0.get(&next) else {
@@ -194,7 +194,11 @@ impl Sessions {
             if session.blocked_by.is_empty() && next != pid {
                 roots.push(session);
             }
-            pending.extend(session.blocked_by.iter().filter(|pid| seen.insert(**pid)));
+            for &blocker in &session.blocked_by {
+                if visited.insert(blocker) {
+                    pending.push(blocker);
+                }
+            }
         }
         roots
     }

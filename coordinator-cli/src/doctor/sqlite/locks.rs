@@ -48,7 +48,7 @@ pub(super) async fn examine(report: &mut Report, database: &Path, fleet: &[u32])
 }
 
 /// Returns the PIDs that held the lock, or `None` if it was ever free or anything was committed. A
-/// hidden process is zero.
+/// process in another container has PID 0.
 async fn lasting_holders(database: &Path) -> Option<BTreeSet<u32>> {
     let (file, layout) = locked_file(database)?;
     let change_counter = || {

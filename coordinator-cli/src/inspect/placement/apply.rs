@@ -62,7 +62,8 @@ impl Apply {
             Err(_) if !self.dry_run => None,
             moves => Some(moves?),
         };
-        let changed = !self.dry_run && placement.apply(change).await.map_err(explain)?;
+        let changed =
+            if self.dry_run { false } else { placement.apply(change).await.map_err(explain)? };
 
         if self.output.json {
             print_json(&Outcome {
@@ -93,22 +94,33 @@ impl Apply {
     }
 }
 
-/// Returns each move's keyspace, work and `[from, to]` members.
-fn flatten_moves(moves: &Moves) -> impl Iterator<Item = (&str, &Work, [Option<&str>; 2])> {
+/// Where work moves. Table rows are sorted by these fields, in order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Route<'a> {
+    keyspace: &'a str,
+    from: Option<&'a str>,
+    to: Option<&'a str>,
+}
+
+fn flatten_moves(moves: &Moves) -> impl Iterator<Item = (Route<'_>, &Work)> {
     moves.iter().flat_map(|(keyspace, moves)| {
         moves.iter().map(move |planned| {
-            let members = [&planned.from, &planned.to].map(|id| id.as_ref().map(MemberId::as_str));
-            (keyspace.as_str(), &planned.work, members)
+            let route = Route {
+                keyspace: keyspace.as_str(),
+                from: planned.from.as_ref().map(MemberId::as_str),
+                to: planned.to.as_ref().map(MemberId::as_str),
+            };
+            (route, &planned.work)
         })
     })
 }
 
 fn expected(moves: &Moves) -> Vec<ExpectedMove<'_>> {
     flatten_moves(moves)
-        .map(|(keyspace, work, [from, to])| ExpectedMove {
-            work: WorkId::new(keyspace, work),
-            from,
-            to,
+        .map(|(route, work)| ExpectedMove {
+            work: WorkId::new(route.keyspace, work),
+            from: route.from,
+            to: route.to,
         })
         .collect()
 }
@@ -116,22 +128,23 @@ fn expected(moves: &Moves) -> Vec<ExpectedMove<'_>> {
 /// Returns one row for each pair of members in each keyspace.
 fn rows(moves: &Moves) -> impl Iterator<Item = [String; 5]> {
     let mut groups = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
-    for (keyspace, work, members) in flatten_moves(moves) {
-        let (shards, items) = groups.entry((keyspace, members)).or_default();
+    for (route, work) in flatten_moves(moves) {
+        let (shards, items) = groups.entry(route).or_default();
         match work {
             Work::Shard(shard) => shards.push(shard.get()),
             Work::Item(item) => items.push(item),
         }
     }
-    groups.into_iter().map(|((keyspace, members), (shards, items))| {
-        let [from, to] = members.map(|name| name.unwrap_or_default().to_owned());
+    groups.into_iter().map(|(route, (shards, items))| {
+        let from = route.from.unwrap_or_default().to_owned();
+        let to = route.to.unwrap_or_default().to_owned();
         let count = shards.len() + items.len();
         let work = if items.is_empty() {
             abridged(ranges(&shards).split(','), WORK_COLUMNS)
         } else {
             abridged(items, WORK_COLUMNS)
         };
-        [keyspace.to_owned(), from, to, count.to_string(), work]
+        [route.keyspace.to_owned(), from, to, count.to_string(), work]
     })
 }
 

@@ -32,9 +32,9 @@ impl Arguments {
             &format!("`{}` has not run yet", self.name),
         )?;
 
-        let last = shown.iter().rev().find_map(|run| Some((run, run.output.as_ref()?)));
+        let last_output = shown.iter().rev().find_map(|run| Some((run, run.output.as_ref()?)));
         if !self.output.json
-            && let Some((run, output)) = last
+            && let Some((run, output)) = last_output
         {
             print("")?;
             print(&format!("Last output of the run due at {}:", date_time(run.due)))?;

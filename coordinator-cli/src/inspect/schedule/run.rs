@@ -64,7 +64,10 @@ enum Progress {
     AwaitingRow,
     BehindAnotherRun,
     Running(RunEntry),
-    AwaitingRetry(RunEntry, Timestamp),
+    AwaitingRetry {
+        run: RunEntry,
+        retry_at: Timestamp,
+    },
     Finished(RunEntry),
     /// The store couldn't be read. The request is stored, so the run may still be progressing.
     Unreadable(ScheduleError),
@@ -128,7 +131,7 @@ impl Request<'_> {
         let is_latest = runs::latest_attempt(report) == Some(run);
         Ok(match report.retry_at {
             _ if run.outcome == RunOutcome::Running => Progress::Running(run.clone()),
-            Some(at) if is_latest => Progress::AwaitingRetry(run.clone(), at),
+            Some(retry_at) if is_latest => Progress::AwaitingRetry { run: run.clone(), retry_at },
             _ => Progress::Finished(run.clone()),
         })
     }
@@ -152,11 +155,13 @@ impl Request<'_> {
                 format!("queued a run of `{name}`; it will start when the current run ends")
             }
             Progress::Running(run) => format!("`{name}` started{}", location(run)),
-            Progress::AwaitingRetry(run, at) if Some(*at) <= run.ended.or(run.began) => {
-                format!("`{name}` {}; waiting for a member to retry it", result(run))
-            }
-            Progress::AwaitingRetry(run, at) => {
-                format!("`{name}` {}; retrying at {}", result(run), date_time(*at))
+            Progress::AwaitingRetry { run, retry_at } => {
+                let is_immediate = run.ended.or(run.began).is_some_and(|time| *retry_at <= time);
+                if is_immediate {
+                    format!("`{name}` {}; waiting for a member to retry it", result(run))
+                } else {
+                    format!("`{name}` {}; retrying at {}", result(run), date_time(*retry_at))
+                }
             }
             Progress::Finished(run) => format!("`{name}` {}", result(run)),
             Progress::Unreadable(error) => format!(

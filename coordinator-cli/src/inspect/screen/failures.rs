@@ -9,13 +9,13 @@ use crate::inspect::output::{fit, readable, width};
 
 impl Screen<'_> {
     pub(super) fn failures(&self, rows: usize) -> (Line<'static>, Lines) {
-        let all = &self.overview.failures;
+        let failures = &self.overview.failures;
         let mut title = Line::from("recent failures".bold());
-        if all.len() > rows {
-            title.push_span(format!(", {rows} of {} shown", all.len()).dim());
+        if failures.len() > rows {
+            title.push_span(format!(", {rows} of {} shown", failures.len()).dim());
         }
         let mut lines = Lines::new();
-        for failure in all {
+        for failure in failures {
             let (label, style) = match failure.kind {
                 Kind::Failing => (" ✗ failing ", self.error_style()),
                 Kind::Crontab => (" ✗ crontab ", self.error_style()),
@@ -30,7 +30,7 @@ impl Screen<'_> {
             let error = readable(&failure.error);
             let room = self.columns.saturating_sub(line.width());
             // A long error gets a line of its own, if there is one to spare.
-            if width(&error) > room && all.len() * 2 <= rows {
+            if width(&error) > room && failures.len() * 2 <= rows {
                 lines.push(line);
                 lines.push(fit(&format!("   {error}"), self.columns).into());
             } else {

@@ -73,7 +73,8 @@ impl Screen<'_> {
         for status in [Failing, Overdue, Paused, Running] {
             if let count @ 1.. = all.iter().filter(|schedule| schedule.is(status)).count() {
                 let text = format!(" {count} {} ", status.as_str());
-                title.extend([" ".into(), Span::styled(text, self.status(status).1)]);
+                let (_, style) = self.status(status);
+                title.extend([" ".into(), Span::styled(text, style)]);
             }
         }
         title
@@ -106,20 +107,18 @@ impl Screen<'_> {
 
 /// Returns the member of the run that [`activity`] describes, or else the leader.
 fn member_of(schedule: &ScheduleSummary) -> &str {
-    schedule
-        .last_finished
-        .as_ref()
-        .filter(|_| schedule.running_since.is_none())
-        .and_then(|run| run.member.as_deref())
-        .or(schedule.leader.as_deref())
-        .unwrap_or("")
+    let last_member = match &schedule.last_finished {
+        Some(run) if schedule.running_since.is_none() => run.member.as_deref(),
+        _ => None,
+    };
+    last_member.or(schedule.leader.as_deref()).unwrap_or("")
 }
 
 fn next(schedule: &ScheduleSummary) -> String {
+    if schedule.is(ScheduleStatus::Paused) || schedule.is(ScheduleStatus::Retired) {
+        return String::new();
+    }
     match (schedule.retry_at, schedule.next) {
-        _ if schedule.is(ScheduleStatus::Paused) || schedule.is(ScheduleStatus::Retired) => {
-            String::new()
-        }
         (Some(at), _) => format!("retry {}", relative(at.max(Timestamp::now()))),
         (None, Some(at)) => format!("due {}", relative(at)),
         (None, None) => String::new(),

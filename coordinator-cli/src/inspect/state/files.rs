@@ -24,22 +24,25 @@ pub(super) enum Destination {
     /// A pipe or a device.
     Special(File),
     /// A file that is renamed once it is complete, so that a failure keeps the previous backup.
-    Draft(NamedTempFile, PathBuf),
+    Draft {
+        file: NamedTempFile,
+        final_path: PathBuf,
+    },
 }
 
 impl Destination {
     pub(super) fn open(path: Option<&Path>) -> Result<Self> {
         match path.filter(|path| *path != Path::new("-")) {
             Some(path) => {
-                Self::at(path).with_context(|| format!("cannot write `{}`", path.display()))
+                Self::open_file(path).with_context(|| format!("cannot write `{}`", path.display()))
             }
             None => Ok(Self::Stdout(stdout())),
         }
     }
 
-    fn at(path: &Path) -> Result<Self> {
+    fn open_file(path: &Path) -> Result<Self> {
         let path = match path.metadata() {
-            Ok(found) if found.is_file() => {
+            Ok(metadata) if metadata.is_file() => {
                 let mut start = Vec::new();
                 File::open(path)?.take(SIGNATURE.len() as u64).read_to_end(&mut start)?;
                 // The file could even be the store itself.
@@ -52,7 +55,7 @@ impl Destination {
             Ok(_) => return Ok(Self::Special(File::create(path)?)),
             Err(_) => path.to_owned(),
         };
-        Ok(Self::Draft(NamedTempFile::new_in(path.with_file_name("."))?, path))
+        Ok(Self::Draft { file: NamedTempFile::new_in(path.with_file_name("."))?, final_path: path })
     }
 
     pub(super) fn is_terminal(&self) -> bool {
@@ -61,26 +64,25 @@ impl Destination {
 
     /// Returns the earlier export that [`Self::finish`] would replace.
     pub(super) fn previous(&self) -> Option<&Path> {
-        match self {
-            Self::Draft(_, path) if path.metadata().is_ok_and(|metadata| metadata.len() > 0) => {
-                Some(path.as_path())
-            }
-            Self::Draft(..) | Self::Stdout(_) | Self::Special(_) => None,
-        }
+        let Self::Draft { final_path, .. } = self else {
+            return None;
+        };
+        let has_content = final_path.metadata().is_ok_and(|metadata| metadata.len() > 0);
+        has_content.then_some(final_path.as_path())
     }
 
     pub(super) fn writer(&mut self) -> &mut (dyn Write + Send) {
         match self {
             Self::Stdout(output) => output,
             Self::Special(file) => file,
-            Self::Draft(draft, _) => draft.as_file_mut(),
+            Self::Draft { file, .. } => file.as_file_mut(),
         }
     }
 
     pub(super) fn finish(self) -> Result<()> {
-        if let Self::Draft(draft, path) = self {
-            draft.as_file().sync_all()?;
-            draft.persist(path)?;
+        if let Self::Draft { file, final_path } = self {
+            file.as_file().sync_all()?;
+            file.persist(final_path)?;
         }
         Ok(())
     }

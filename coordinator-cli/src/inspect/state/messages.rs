@@ -18,14 +18,14 @@ const POSTGRES_TOPICS: &str = "with recursive found as ( \
     select pg_catalog.convert_from(name, 'UTF8') as name from found order by 1";
 
 pub(super) async fn warn_about_messages(store: &Target, source: &Operator) {
-    let which = match Box::pin(topics(store, source)).await {
+    let detail = match Box::pin(topics(store, source)).await {
         Ok(topics) if topics.is_empty() => return,
         Ok(topics) => format!("topics: {}", listed(&topics)),
         Err(error) => format!("cannot check whether there are any: {error:#}"),
     };
     warn(&format!(
         "warning: durable bus messages aren't copied, and their cursors don't work on another \
-         store; {which}"
+         store; {detail}"
     ));
 }
 

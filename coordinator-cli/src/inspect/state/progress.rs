@@ -10,36 +10,37 @@ use crate::inspect::output::{fit, note, warn};
 const BAR_COLUMNS: usize = 20;
 
 /// Erases the bar when it is dropped.
-pub(super) struct Bar(Arc<Mutex<Shown>>);
+pub(super) struct Bar(Arc<Mutex<BarState>>);
 
 #[derive(Default)]
-struct Shown {
+struct BarState {
     step: Option<Step>,
     line: String,
 }
 
 pub(super) fn with_progress(state: GroupState) -> (GroupState, Bar) {
     let bar = Bar(Arc::default());
-    let shown = bar.0.clone();
+    let bar_state = bar.0.clone();
     let is_terminal = stderr().is_terminal();
     let state = state.on_progress(move |progress| {
-        let mut shown = shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bar_state = bar_state.lock().unwrap_or_else(PoisonError::into_inner);
         if is_terminal {
-            shown.draw(bar_line(progress));
-        } else if shown.step.replace(progress.step) != Some(progress.step) {
+            bar_state.draw(bar_line(progress));
+        } else if bar_state.step != Some(progress.step) {
+            bar_state.step = Some(progress.step);
             note(&label(progress));
         }
     });
-    let shown = bar.0.clone();
+    let bar_state = bar.0.clone();
     let state = state.on_warning(move |warning| {
-        let mut shown = shown.lock().unwrap_or_else(PoisonError::into_inner);
-        shown.draw(String::new());
+        let mut bar_state = bar_state.lock().unwrap_or_else(PoisonError::into_inner);
+        bar_state.draw(String::new());
         warn(&format!("warning: {warning}"));
     });
     (state, bar)
 }
 
-impl Shown {
+impl BarState {
     fn draw(&mut self, line: String) {
         if line == self.line {
             return;
