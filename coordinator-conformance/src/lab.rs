@@ -286,12 +286,12 @@ impl<P: ?Sized + 'static> Lab<P> {
     /// Injects a fault, or skips the check if the fixture doesn't support that fault.
     pub(crate) async fn fault(
         &self,
-        lacking: Skip,
+        skip_reason: Skip,
         fault: impl AsyncFnOnce(&dyn Faults, &str) -> Fault,
     ) -> Verdict {
         match fault(&*self.fixture.faults, &self.namespace).await {
             Fault::Done => Ok(()),
-            Fault::NotOffered => Err(Stop::Skip(lacking)),
+            Fault::NotOffered => Err(Stop::Skip(skip_reason)),
         }
     }
 

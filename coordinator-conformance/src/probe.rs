@@ -6,7 +6,7 @@ use std::task::Poll;
 use coordinator_core::Bytes;
 
 /// Returns names that expose escaping, truncation and normalization bugs.
-pub(crate) fn odd_names(longest: usize) -> Vec<String> {
+pub(crate) fn odd_names(max_bytes: usize) -> Vec<String> {
     let mut names: Vec<String> = [
         "a",
         "A",
@@ -45,10 +45,10 @@ pub(crate) fn odd_names(longest: usize) -> Vec<String> {
     ]
     .map(str::to_owned)
     .into();
-    let long = "x".repeat(longest - 1);
+    let long = "x".repeat(max_bytes - 1);
     names.push(format!("{long}1"));
     names.push(format!("{long}2"));
-    names.push("é".repeat(longest / 2));
+    names.push("é".repeat(max_bytes / 2));
     names
 }
 

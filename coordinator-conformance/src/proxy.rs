@@ -263,7 +263,7 @@ impl Proxy {
 
     /// Sends a command to all existing connections, and waits until they have executed it.
     async fn end_all(&self, cut: Cut) {
-        let reported: Vec<_> = {
+        let completions: Vec<_> = {
             let connections = self.network.connections();
             let send_command = |connection: &mpsc::UnboundedSender<CloseCommand>| {
                 let (done, result) = oneshot::channel();
@@ -272,7 +272,7 @@ impl Proxy {
             };
             connections.values().filter_map(send_command).collect()
         };
-        for result in reported {
+        for result in completions {
             // The sender is dropped without sending when the command completes or the connection
             // closes.
             drop(result.await);
@@ -340,16 +340,16 @@ async fn accept_loop(
                 accepted = accepted => if let Ok((client, _)) = accepted { break client },
             }
         };
-        let (close_commands, given) = mpsc::unbounded_channel();
+        let (close_sender, close_commands) = mpsc::unbounded_channel();
         {
             // Hold the lock so that either `cut` sees this connection or we see `is_cut`.
             let mut connections = network.connections();
             if network.is_cut.load(Ordering::SeqCst) {
                 continue;
             }
-            connections.insert(id, close_commands);
+            connections.insert(id, close_sender);
         }
-        tokio::spawn(Connection::new(id, Arc::clone(&network), given).serve(client));
+        tokio::spawn(Connection::new(id, Arc::clone(&network), close_commands).serve(client));
     }
 }
 
@@ -370,17 +370,17 @@ impl Socket {
         let Self::Listening(listener) = self else {
             return Ok(self);
         };
-        let kept = listener.into_std()?;
-        SockRef::from(&kept).shutdown(Shutdown::Read)?;
-        Ok(Self::Bound(kept))
+        let socket = listener.into_std()?;
+        SockRef::from(&socket).shutdown(Shutdown::Read)?;
+        Ok(Self::Bound(socket))
     }
 
     fn open(self) -> io::Result<Self> {
-        let Self::Bound(kept) = self else {
+        let Self::Bound(socket) = self else {
             return Ok(self);
         };
-        SockRef::from(&kept).listen(BACKLOG)?;
-        Ok(Self::Listening(TcpListener::from_std(kept)?))
+        SockRef::from(&socket).listen(BACKLOG)?;
+        Ok(Self::Listening(TcpListener::from_std(socket)?))
     }
 }
 
@@ -390,6 +390,13 @@ fn apply_command(socket: &mut Socket, command: ListenCommand) {
         ListenCommand::Close(done) => (before.close(), done),
         ListenCommand::Open(done) => (before.open(), done),
     };
+    let result = match after {
+        Ok(after) => {
+            *socket = after;
+            Ok(())
+        }
+        Err(error) => Err(error),
+    };
     // The caller may have stopped waiting.
-    drop(done.send(after.map(|after| *socket = after)));
+    drop(done.send(result));
 }

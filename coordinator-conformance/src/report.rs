@@ -135,6 +135,12 @@ pub(crate) fn violation(expected: impl Into<String>, seen: impl fmt::Debug) -> S
     Stop::Fail { expected: expected.into(), seen: format!("{seen:?}") }
 }
 
+/// Formats the last steps of a random run for a failure message.
+pub(crate) fn recent_steps(log: &[String]) -> String {
+    const SHOWN_STEPS: usize = 12;
+    log[log.len().saturating_sub(SHOWN_STEPS)..].join("; ")
+}
+
 /// Fails unless `holds` is true.
 pub(crate) fn require(
     holds: bool,

@@ -114,19 +114,19 @@ impl SecondProcess {
 
     async fn read_response(&self, request: &str) -> Result<Option<u64>, Stop> {
         let mut output = self.output.lock().await;
-        let mut other = Vec::new();
+        let mut other_lines = Vec::new();
         let response = timeout(START_LIMIT + self.patience, async {
             loop {
                 let line = output.recv().await?;
                 match line.split_once(RESPONSE_PREFIX) {
                     Some((_, response)) => return Some(response.parse().ok()),
-                    None => other.push(line),
+                    None => other_lines.push(line),
                 }
             }
         });
         response.await.ok().flatten().ok_or_else(|| Stop::Fail {
             expected: format!("the second process to respond to `{request}`"),
-            seen: format!("only this output: {}", other.join("\n    ")),
+            seen: format!("only this output: {}", other_lines.join("\n    ")),
         })
     }
 
@@ -164,7 +164,7 @@ pub(crate) fn is_second() -> bool {
 
 /// Handles requests until the first process closes the pipe or exits.
 pub(crate) async fn serve(
-    mut response: impl AsyncFnMut(&str, u64) -> Result<Option<u64>, Stop>,
+    mut respond: impl AsyncFnMut(&str, u64) -> Result<Option<u64>, Stop>,
 ) -> Verdict {
     let mut requests = lines(io::stdin());
     print_line(&format!("{RESPONSE_PREFIX}connected"));
@@ -173,7 +173,7 @@ pub(crate) async fn serve(
             .split_once(' ')
             .and_then(|(word, number)| Some((word, number.parse().ok()?)))
             .ok_or_else(|| violation("a word and a number", &line))?;
-        match response(word, number).await? {
+        match respond(word, number).await? {
             Some(number) => print_line(&format!("{RESPONSE_PREFIX}{number}")),
             None => print_line(&format!("{RESPONSE_PREFIX}none")),
         }

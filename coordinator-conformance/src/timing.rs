@@ -39,7 +39,7 @@ pub(crate) async fn lasts(
     let mut observation = Observation::TooLate;
     for percent in PROBE_PERCENTS {
         until(received, ttl * percent / 100).await;
-        let sent = received.elapsed();
+        let probed_after = received.elapsed();
         if let Some(response) = ended().await? {
             require(
                 observed_within(sent_at, ttl) == Observation::TooLate,
@@ -48,7 +48,7 @@ pub(crate) async fn lasts(
             )?;
             break;
         }
-        if sent >= ttl * REQUIRED_PERCENT / 100 {
+        if probed_after >= ttl * REQUIRED_PERCENT / 100 {
             observation = Observation::InTime;
         }
     }
@@ -66,7 +66,7 @@ pub(crate) async fn outlasts_runtime(
     let shut_down = Instant::now();
     let mut observation = Observation::TooLate;
     while observed_within(sent_at, ttl) == Observation::InTime {
-        let sent = shut_down.elapsed();
+        let probed_after = shut_down.elapsed();
         if let Some(response) = ended().await? {
             require(
                 observed_within(sent_at, ttl) == Observation::TooLate,
@@ -76,7 +76,7 @@ pub(crate) async fn outlasts_runtime(
                 ),
                 format_args!("{response} after {:?}", sent_at.elapsed()),
             )?;
-        } else if sent >= ttl / 2 {
+        } else if probed_after >= ttl / 2 {
             observation = Observation::InTime;
         }
         sleep(ttl / 50).await;

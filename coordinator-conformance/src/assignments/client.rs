@@ -42,7 +42,7 @@ impl Plans {
 
 impl Planner<'_> {
     /// Describes a request for a failure message.
-    fn call(&self, method: &str) -> String {
+    fn describe(&self, method: &str) -> String {
         format!("`{method}` of {} in {}", self.keyspace, self.fleet.group)
     }
 
@@ -67,7 +67,7 @@ impl Planner<'_> {
     }
 
     pub(crate) async fn submit(&self, swap: &Swap) -> Result<Swapped, Stop> {
-        self.lab.succeeds(&self.call("swap"), self.store.swap(swap)).await
+        self.lab.succeeds(&self.describe("swap"), self.store.swap(swap)).await
     }
 
     /// Sends a swap and requires that it succeeds.
@@ -76,7 +76,7 @@ impl Planner<'_> {
             Swapped::Stored(epoch) => Ok(epoch),
             refused
             @ (Swapped::Conflict { .. } | Swapped::Fenced { .. } | Swapped::NotEnded(_)) => {
-                Err(violation(format!("{} ({why}) to be `Stored`", self.call("swap")), refused))
+                Err(violation(format!("{} ({why}) to be `Stored`", self.describe("swap")), refused))
             }
         }
     }
@@ -91,23 +91,23 @@ impl Planner<'_> {
     pub(crate) async fn refused(&self, swap: &Swap, wanted: Swapped, why: &str) -> Verdict {
         let before = self.load().await?;
         let response = self.submit(swap).await?;
-        require_eq(&format!("{} ({why})", self.call("swap")), &response, &wanted)?;
+        require_eq(&format!("{} ({why})", self.describe("swap")), &response, &wanted)?;
         let after = self.load().await?;
         require_eq("the document after a failed swap", &after, &before)
     }
 
     pub(crate) async fn load(&self) -> Result<Option<StoredDocument>, Stop> {
         let call = self.store.load(&self.fleet.group, &self.keyspace);
-        self.lab.succeeds(&self.call("load"), call).await
+        self.lab.succeeds(&self.describe("load"), call).await
     }
 
     pub(crate) async fn lead(&self, token: u64) -> Result<PlannerFence, Stop> {
         let token = FencingToken::new(token);
         let call = self.store.lead(&self.fleet.group, &self.keyspace, token);
-        self.lab.succeeds(&self.call("lead"), call).await
+        self.lab.succeeds(&self.describe("lead"), call).await
     }
 
-    pub(crate) async fn is_rejected(&self, swap: &Swap, what: &str) -> Verdict {
+    pub(crate) async fn require_rejected(&self, swap: &Swap, what: &str) -> Verdict {
         let call = self.store.swap(swap);
         self.lab.rejected(what, call, AssignmentError::kind).await
     }

@@ -11,19 +11,19 @@ use crate::report::{Verdict, require, require_eq, violation};
 pub(super) async fn a_document_is_kept_byte_for_byte(lab: &Plans) -> Verdict {
     let planner = lab.planner().await?;
     let other = lab.planner().await?;
-    let mut last = None;
+    let mut last_epoch = None;
     for mut document in bytes_of_all_kinds() {
         document.truncate(lab.settings().max_document_bytes);
-        let mut swap = planner.request(last, "");
+        let mut swap = planner.request(last_epoch, "");
         swap.document = document.clone();
         let epoch = planner.stored(&swap, "the expected epoch matches").await?;
         let loaded = other.load().await?;
-        let same = loaded
+        let is_intact = loaded
             .as_ref()
             .is_some_and(|stored| stored.epoch == epoch && stored.document == document);
         let wanted = format!("the same {} bytes under epoch {epoch}", document.len());
-        require(same, wanted, loaded)?;
-        last = Some(epoch);
+        require(is_intact, wanted, loaded)?;
+        last_epoch = Some(epoch);
     }
     Ok(())
 }
@@ -87,7 +87,7 @@ pub(super) async fn too_large_a_document_is_rejected(lab: &Plans) -> Verdict {
     let first = planner.put(None, "first").await?;
     let mut swap = planner.request(Some(first), "");
     swap.document = Bytes::from(vec![0xFE; MAX_DOCUMENT_BYTES + 1]);
-    planner.is_rejected(&swap, "an oversized document").await?;
+    planner.require_rejected(&swap, "an oversized document").await?;
     let stored = planner.load().await?.map(|stored| stored.epoch);
     require_eq("the epoch after a rejected swap", &stored, &Some(first))?;
 

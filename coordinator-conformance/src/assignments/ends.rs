@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::client::{Plans, names};
 use crate::lab::{Observation, SHORT, observed_within};
-use crate::members::is_tombstone;
+use crate::members::require_tombstone;
 use crate::report::{Verdict, require, require_eq};
 use crate::timing::lasts;
 
@@ -50,7 +50,7 @@ pub(super) async fn a_due_life_becomes_a_tombstone(lab: &Plans) -> Verdict {
     let swap = planner.request_ending(None, &[&ann]);
     let epoch = planner.stored(&swap, "the incarnation has expired").await?;
     let snapshot = planner.fleet.snapshot().await?;
-    is_tombstone(&snapshot, &ann, EndReason::Expired)?;
+    require_tombstone(&snapshot, &ann, EndReason::Expired)?;
     let grew = snapshot.versions.members > before.members;
     require(grew, "a tombstone to increase the membership version", snapshot.versions)?;
     planner.fleet.beat_is(&ann, HeartbeatOutcome::Expired, "a swap declared it ended").await?;
@@ -80,7 +80,7 @@ pub(super) async fn an_evicted_life_ends_with_its_ttl(lab: &Plans) -> Verdict {
     let planner = &lab.planner().await?;
     lab.timed(|ttl, id| {
         Box::pin(async move {
-            let known = planner.load().await?.map(|stored| stored.epoch);
+            let epoch = planner.load().await?.map(|stored| stored.epoch);
             let fleet = &planner.fleet;
             let sent_at = Instant::now();
             let membership = fleet.join(&id, ttl).await?;
@@ -89,7 +89,7 @@ pub(super) async fn an_evicted_life_ends_with_its_ttl(lab: &Plans) -> Verdict {
                 return Ok(Observation::TooLate);
             }
             require_eq("`evict` of a live member", &eviction, &Eviction::Marked)?;
-            let mut swap = planner.request_ending(known, &[&membership]);
+            let mut swap = planner.request_ending(epoch, &[&membership]);
             let what = format!("a `swap` that declares {id} ended to return `NotEnded`");
             let observation = lasts(&what, sent_at, ttl, async || {
                 let response = planner.submit(&swap).await?;
@@ -101,7 +101,7 @@ pub(super) async fn an_evicted_life_ends_with_its_ttl(lab: &Plans) -> Verdict {
             // The last swap may have arrived after the expiry and succeeded.
             swap.expected = planner.load().await?.map(|stored| stored.epoch);
             planner.stored(&swap, "the last TTL has passed").await?;
-            is_tombstone(&fleet.snapshot().await?, &membership, EndReason::Evicted)?;
+            require_tombstone(&fleet.snapshot().await?, &membership, EndReason::Evicted)?;
             Ok(observation)
         })
     })
@@ -114,18 +114,20 @@ pub(super) async fn a_swap_is_all_or_nothing(lab: &Plans) -> Verdict {
     let live = planner.fleet.join("bob", lab.long()).await?;
     planner.fleet.wait_for_expiry(&due).await?;
     let epoch = planner.put(None, "first").await?;
-    planner.lead(planner.token.get() + 5).await?;
-    let fenced = Swapped::Fenced { by: FencingToken::new(planner.token.get() + 5) };
-    let low = planner.request_ending(Some(epoch), &[&due]);
-    planner.refused(&low, fenced, "a planner with a higher token has taken over").await?;
-    planner.token = FencingToken::new(planner.token.get() + 5);
+
+    let higher_token = FencingToken::new(planner.token.get() + 5);
+    planner.lead(higher_token.get()).await?;
+    let fenced = Swapped::Fenced { by: higher_token };
+    let stale = planner.request_ending(Some(epoch), &[&due]);
+    planner.refused(&stale, fenced, "a planner with a higher token has taken over").await?;
+    planner.token = higher_token;
 
     let mixed = planner.request_ending(Some(epoch), &[&due, &live]);
     let wanted = Swapped::NotEnded(names(&[&live]));
     planner.refused(&mixed, wanted, "one of two incarnations has not ended").await?;
 
-    let other = Some(Epoch::new(epoch.get() + 1));
-    let conflict = planner.request_ending(other, &[&due]);
+    let wrong_epoch = Some(Epoch::new(epoch.get() + 1));
+    let conflict = planner.request_ending(wrong_epoch, &[&due]);
     let found = Swapped::Conflict { found: Some(epoch) };
     planner.refused(&conflict, found, "the expected epoch does not match").await?;
 
@@ -153,11 +155,11 @@ pub(super) async fn a_life_without_a_record_is_not_ended(lab: &Plans) -> Verdict
         planner.stored(&swap, "`max_ttl` has passed since the eviction").await?;
     }
 
-    let known = planner.fleet.join("bob", lab.long()).await?;
-    let lower = Incarnation::new(known.incarnation.get() - 1);
+    let bob = planner.fleet.join("bob", lab.long()).await?;
+    let lower = Incarnation::new(bob.incarnation.get() - 1);
     let stored = planner.load().await?.map(|stored| stored.epoch);
     let mut swap = planner.request(stored, "members ended");
-    swap.ended = vec![(known.id.clone(), lower)];
+    swap.ended = vec![(bob.id.clone(), lower)];
     let wanted = Swapped::NotEnded(swap.ended.clone());
     planner.refused(&swap, wanted, "the store only has a record of a different incarnation").await
 }

@@ -9,10 +9,10 @@ use crate::second_process::{SecondProcess, is_second, serve};
 use crate::timing::follows_the_clock;
 
 /// Requires that the epoch increased and is below [`NUMBER_LIMIT`].
-pub(super) fn require_increase(over: &str, before: Epoch, after: Epoch) -> Verdict {
+pub(super) fn require_increase(event: &str, before: Epoch, after: Epoch) -> Verdict {
     require(
         after > before && after.get() < NUMBER_LIMIT,
-        format!("an epoch above {before} and below {NUMBER_LIMIT} after {over}"),
+        format!("an epoch above {before} and below {NUMBER_LIMIT} after {event}"),
         after,
     )
 }
@@ -20,12 +20,12 @@ pub(super) fn require_increase(over: &str, before: Epoch, after: Epoch) -> Verdi
 pub(super) async fn epochs_rise(lab: &Plans) -> Verdict {
     let planner = lab.planner().await?;
     let other = lab.planner().await?;
-    let mut last = None;
+    let mut last_epoch = None;
     for turn in 0..10 {
         let planner = if turn % 2 == 0 { &planner } else { &other };
-        let epoch = planner.put(last, "next").await?;
-        require_increase("a swap", last.unwrap_or_default(), epoch)?;
-        last = Some(epoch);
+        let epoch = planner.put(last_epoch, "next").await?;
+        require_increase("a swap", last_epoch.unwrap_or_default(), epoch)?;
+        last_epoch = Some(epoch);
     }
     Ok(())
 }
@@ -68,16 +68,16 @@ pub(super) async fn leading_reads_and_makes_no_epoch(lab: &Plans) -> Verdict {
     let other = lab.planner().await?;
     let led = planner.lead(1).await?;
     require_eq("`lead` of a new keyspace", &led, &PlannerFence::Led(None))?;
-    let mut last = None;
+    let mut last_epoch = None;
     for turn in 0..3 {
-        let epoch = planner.put(last, "next").await?;
+        let epoch = planner.put(last_epoch, "next").await?;
         let stored = planner.load().await?;
         require_eq("the loaded epoch", &stored.as_ref().map(|stored| stored.epoch), &Some(epoch))?;
         let led = other.lead(planner.token.get()).await?;
         require_eq("the result of `lead`", &led, &PlannerFence::Led(stored.clone()))?;
         let after = planner.load().await?;
         require_eq(&format!("the document after lead {turn}"), &after, &stored)?;
-        last = Some(epoch);
+        last_epoch = Some(epoch);
     }
     Ok(())
 }
@@ -86,8 +86,8 @@ pub(super) async fn epochs_follow_the_clock(lab: &Plans) -> Verdict {
     let mut planner = lab.planner().await?;
     follows_the_clock("epoch", async |keyspace| {
         planner.keyspace = keyspace.into();
-        let last = planner.load().await?.map(|stored| stored.epoch);
-        Ok(planner.put(last, "next").await?.get())
+        let last_epoch = planner.load().await?.map(|stored| stored.epoch);
+        Ok(planner.put(last_epoch, "next").await?.get())
     })
     .await
 }
@@ -95,8 +95,8 @@ pub(super) async fn epochs_follow_the_clock(lab: &Plans) -> Verdict {
 pub(super) async fn two_processes_share_their_documents(lab: &Plans) -> Verdict {
     let planner = lab.planner().await?;
     if is_second() {
-        return serve(async |_, last| {
-            let epoch = planner.put(Some(Epoch::new(last)), "second").await?;
+        return serve(async |_, last_epoch| {
+            let epoch = planner.put(Some(Epoch::new(last_epoch)), "second").await?;
             Ok(Some(epoch.get()))
         })
         .await;

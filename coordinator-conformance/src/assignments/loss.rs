@@ -50,11 +50,15 @@ pub(super) async fn a_store_that_forgot_refuses_swaps_at_first(lab: &Plans) -> V
         lab.forget().await?;
         let swap = planner.request(None, "first again");
         let call = planner.store.swap(&swap);
-        let left = lab.quarantined("swap", call, AssignmentError::kind).await?;
+        let ends_within = lab.quarantined("swap", call, AssignmentError::kind).await?;
         let longest = lab.settings().max_ttl * 2;
-        require(left <= longest, format!("a quarantine of at most {longest:?}"), left)?;
+        require(
+            ends_within <= longest,
+            format!("a quarantine of at most {longest:?}"),
+            ends_within,
+        )?;
         require_eq("the document after data loss", &planner.load().await?, &None)?;
-        stored_after(&planner, &swap, left).await?;
+        stored_after(&planner, &swap, ends_within).await?;
         Ok(())
     })
     .await

@@ -7,14 +7,14 @@ use coordinator_core::{Epoch, FencingToken, PlannerFence, StoredDocument, Swappe
 
 use super::client::{Planner, Plans};
 use crate::random::Random;
-use crate::report::{Verdict, violation};
+use crate::report::{Verdict, recent_steps, violation};
 
 const STEPS: usize = 200;
 const KEYSPACES: [&str; 2] = ["orders", "users"];
 
 /// The expected state of one keyspace.
 #[derive(Debug, Default)]
-struct Known {
+struct KeyspaceState {
     stored: Option<StoredDocument>,
     /// All epochs issued so far, used to pick a stale epoch.
     epochs: Vec<Epoch>,
@@ -23,7 +23,7 @@ struct Known {
 
 struct Run<'a> {
     planners: [Planner<'a>; 2],
-    known: BTreeMap<&'static str, Known>,
+    keyspaces: BTreeMap<&'static str, KeyspaceState>,
     random: Random,
     log: Vec<String>,
 }
@@ -31,7 +31,7 @@ struct Run<'a> {
 pub(super) async fn random_calls_match_the_model(lab: &Plans) -> Verdict {
     let mut run = Run {
         planners: [lab.planner().await?, lab.planner().await?],
-        known: KEYSPACES.map(|name| (name, Known::default())).into(),
+        keyspaces: KEYSPACES.map(|name| (name, KeyspaceState::default())).into(),
         random: lab.random(),
         log: Vec::new(),
     };
@@ -53,26 +53,25 @@ impl Run<'_> {
         }
     }
 
-    fn differs(&self, wanted: &str, seen: impl Debug) -> Verdict {
-        let from = self.log.len().saturating_sub(12);
-        let history = self.log[from..].join("; ");
+    fn mismatch(&self, wanted: &str, seen: impl Debug) -> Verdict {
+        let history = recent_steps(&self.log);
         Err(violation(format!("{wanted}, after: {history}"), seen))
     }
 
     /// Picks a random token close to the keyspace's highest token.
     fn token(&mut self, keyspace: &str) -> FencingToken {
-        let highest = self.known.get(keyspace).map_or(0, |known| known.token.get());
+        let highest = self.keyspaces.get(keyspace).map_or(0, |state| state.token.get());
         FencingToken::new((highest + self.random.next() % 3).saturating_sub(1).max(1))
     }
 
     async fn swap(&mut self, planner: usize, keyspace: &'static str) -> Verdict {
         let token = self.token(keyspace);
-        let Some(known) = self.known.get_mut(keyspace) else {
+        let Some(state) = self.keyspaces.get_mut(keyspace) else {
             return Ok(());
         };
-        let stored = known.stored.as_ref().map(|stored| stored.epoch);
+        let stored = state.stored.as_ref().map(|stored| stored.epoch);
         let expected = match self.random.below(6) {
-            0 => self.random.pick(&known.epochs).copied(),
+            0 => self.random.pick(&state.epochs).copied(),
             _ => stored,
         };
         self.planners[planner].token = token;
@@ -83,53 +82,56 @@ impl Run<'_> {
             "swap {keyspace} expecting {expected:?} with token {token}: {response:?}"
         ));
 
-        let fenced = token < known.token;
+        let fenced = token < state.token;
         let conflict = expected != stored;
-        let by = known.token;
-        let fits = match &response {
+        let highest_token = state.token;
+        let matches_model = match &response {
             Swapped::Stored(epoch) => {
                 let has_increased = *epoch > stored.unwrap_or_default();
-                known.stored = Some(StoredDocument { epoch: *epoch, document: swap.document });
-                known.epochs.push(*epoch);
-                known.token = token.max(known.token);
+                state.stored = Some(StoredDocument { epoch: *epoch, document: swap.document });
+                state.epochs.push(*epoch);
+                state.token = token.max(state.token);
                 !fenced && !conflict && has_increased
             }
             Swapped::Conflict { found } => conflict && *found == stored,
-            Swapped::Fenced { by: reported } => fenced && *reported == by,
+            Swapped::Fenced { by: reported } => fenced && *reported == highest_token,
             Swapped::NotEnded(_) => false,
         };
-        if fits {
+        if matches_model {
             return Ok(());
         }
-        self.differs(&format!("a result consistent with epoch {stored:?} and token {by}"), response)
+        self.mismatch(
+            &format!("a result consistent with epoch {stored:?} and token {highest_token}"),
+            response,
+        )
     }
 
     async fn lead(&mut self, planner: usize, keyspace: &'static str) -> Verdict {
         let token = self.token(keyspace);
         let response = self.planners[planner].lead(token.get()).await?;
         self.log.push(format!("lead {keyspace} with token {token}"));
-        let Some(known) = self.known.get_mut(keyspace) else {
+        let Some(state) = self.keyspaces.get_mut(keyspace) else {
             return Ok(());
         };
-        let wanted = if token < known.token {
-            PlannerFence::Fenced { by: known.token }
+        let wanted = if token < state.token {
+            PlannerFence::Fenced { by: state.token }
         } else {
-            known.token = token;
-            PlannerFence::Led(known.stored.clone())
+            state.token = token;
+            PlannerFence::Led(state.stored.clone())
         };
         if response == wanted {
             return Ok(());
         }
-        self.differs(&format!("{wanted:?}"), response)
+        self.mismatch(&format!("{wanted:?}"), response)
     }
 
     async fn load(&mut self, planner: usize, keyspace: &'static str) -> Verdict {
         let loaded = self.planners[planner].load().await?;
-        let wanted = self.known.get(keyspace).and_then(|known| known.stored.clone());
+        let wanted = self.keyspaces.get(keyspace).and_then(|state| state.stored.clone());
         self.log.push(format!("load {keyspace}"));
         if loaded == wanted {
             return Ok(());
         }
-        self.differs(&format!("{wanted:?}"), loaded)
+        self.mismatch(&format!("{wanted:?}"), loaded)
     }
 }

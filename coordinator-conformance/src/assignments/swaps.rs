@@ -15,8 +15,8 @@ pub(super) async fn a_swap_replaces_only_what_is_expected(lab: &Plans) -> Verdic
     planner.refused(&early, none, "there is no document yet").await?;
     let first = planner.put(None, "first").await?;
     let found = Swapped::Conflict { found: Some(first) };
-    let near = [None, Some(Epoch::new(first.get() - 1)), Some(Epoch::new(first.get() + 1))];
-    for expected in near {
+    let wrong_epochs = [None, Some(Epoch::new(first.get() - 1)), Some(Epoch::new(first.get() + 1))];
+    for expected in wrong_epochs {
         let swap = other.request(expected, "wrong epoch");
         let why = format!("it expects {expected:?}, but the epoch is {first}");
         other.refused(&swap, found.clone(), &why).await?;
@@ -25,8 +25,8 @@ pub(super) async fn a_swap_replaces_only_what_is_expected(lab: &Plans) -> Verdic
     let found = Swapped::Conflict { found: Some(second) };
     let late = planner.request(Some(first), "late");
     planner.refused(&late, found, "the expected document was replaced").await?;
-    let text = planner.load().await?.map(|stored| (stored.epoch, stored.document.to_vec()));
-    require_eq("the stored document", &text, &Some((second, b"second".to_vec())))
+    let document = planner.load().await?.map(|stored| (stored.epoch, stored.document.to_vec()));
+    require_eq("the stored document", &document, &Some((second, b"second".to_vec())))
 }
 
 pub(super) async fn of_many_swaps_at_once_one_is_stored(lab: &Plans) -> Verdict {
@@ -36,10 +36,10 @@ pub(super) async fn of_many_swaps_at_once_one_is_stored(lab: &Plans) -> Verdict 
     }
     let mut expected = None;
     for _ in 0..5 {
-        let call = planners
+        let swaps = planners
             .iter()
             .map(|planner| async move { planner.submit(&planner.request(expected, "mine")).await });
-        let responses = join_all(call).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let responses = join_all(swaps).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         let stored: Vec<_> = responses
             .iter()
             .filter_map(|response| match response {
@@ -67,9 +67,9 @@ pub(super) async fn a_lower_planner_is_fenced(lab: &Plans) -> Verdict {
     new.token = FencingToken::new(20);
     let first = old.put(None, "first").await?;
     new.lead(20).await?;
-    let by = |token| Swapped::Fenced { by: FencingToken::new(token) };
+    let fenced_by = |token| Swapped::Fenced { by: FencingToken::new(token) };
     let late = old.request(Some(first), "from an old planner");
-    old.refused(&late, by(20), "a planner with a higher token has taken over").await?;
+    old.refused(&late, fenced_by(20), "a planner with a higher token has taken over").await?;
     let reported = old.lead(19).await?;
     let wanted = PlannerFence::Fenced { by: FencingToken::new(20) };
     require_eq("`lead` with a lower token", &reported, &wanted)?;
@@ -84,7 +84,7 @@ pub(super) async fn a_lower_planner_is_fenced(lab: &Plans) -> Verdict {
     let third = new.put(Some(second), "third").await?;
     old.token = FencingToken::new(29);
     let late = old.request(Some(third), "from an old planner");
-    old.refused(&late, by(30), "a planner with a higher token has swapped").await?;
+    old.refused(&late, fenced_by(30), "a planner with a higher token has swapped").await?;
     let reported = old.lead(29).await?;
     let wanted = PlannerFence::Fenced { by: FencingToken::new(30) };
     require_eq("`lead` with a lower token", &reported, &wanted)

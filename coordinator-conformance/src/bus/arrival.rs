@@ -17,9 +17,9 @@ pub(super) async fn a_frame_arrives_as_it_was_sent(lab: &Bus) -> Verdict {
     let ann = lab.peer("ann").await?;
     let bob = lab.peer("bob \u{1F980}").await?;
     let mut feed = bob.listen(&["news"]).await?;
-    let most = ann.bus.capabilities().payload_limit.unwrap_or(LARGE);
+    let max_payload = ann.bus.capabilities().payload_limit.unwrap_or(LARGE);
     for payload in bytes_of_all_kinds() {
-        if payload.len() > most {
+        if payload.len() > max_payload {
             continue;
         }
         let frame = ann.frame("news", payload);
@@ -42,15 +42,15 @@ pub(super) async fn sizes_around_every_limit_arrive(lab: &Bus) -> Verdict {
     let ann = lab.peer("ann").await?;
     let bob = lab.peer("bob").await?;
     let capabilities = ann.bus.capabilities();
-    let most = capabilities.payload_limit.unwrap_or(LARGE);
-    let mut around = vec![1_024, 4_096, 8_000, 16_384, 65_536, LARGE];
-    around.extend(capabilities.inline_limit);
-    around.extend(capabilities.payload_limit);
-    let mut sizes: Vec<usize> = around
+    let max_payload = capabilities.payload_limit.unwrap_or(LARGE);
+    let mut limits = vec![1_024, 4_096, 8_000, 16_384, 65_536, LARGE];
+    limits.extend(capabilities.inline_limit);
+    limits.extend(capabilities.payload_limit);
+    let mut sizes: Vec<usize> = limits
         .into_iter()
         .flat_map(|limit| limit.saturating_sub(3)..=limit + 2)
         .chain([0, 1])
-        .filter(|size| *size <= most)
+        .filter(|size| *size <= max_payload)
         .collect();
     sizes.sort_unstable();
     sizes.dedup();

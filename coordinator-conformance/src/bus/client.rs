@@ -136,11 +136,11 @@ impl Listener<'_> {
     /// Returns whether `frame` predates the subscription. Such frames must still arrive in order
     /// and without duplicates.
     fn is_earlier(&mut self, frame: &Frame) -> bool {
-        let Some(left) = self.earlier.get_mut(&(frame.instance, frame.topic.clone())) else {
+        let Some(remaining) = self.earlier.get_mut(&(frame.instance, frame.topic.clone())) else {
             return false;
         };
-        let is_earlier = left.contains(&frame.sequence);
-        *left = frame.sequence.saturating_add(1)..=*left.end();
+        let is_earlier = remaining.contains(&frame.sequence);
+        *remaining = frame.sequence.saturating_add(1)..=*remaining.end();
         is_earlier
     }
 

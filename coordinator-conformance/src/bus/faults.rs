@@ -11,32 +11,36 @@ pub(super) async fn a_cut_feed_says_so_and_comes_back(lab: &Bus) -> Verdict {
     let bob = lab.peer("bob").await?;
     let ann = lab.peer("ann").await?;
     let mut feed = bob.listen(&["news"]).await?;
-    let mut spared = ann.listen(&["news"]).await?;
+    let mut unaffected_feed = ann.listen(&["news"]).await?;
     let before = ann.frames("news", 3);
     ann.publish(&before).await?;
     feed.receives(&before).await?;
-    spared.receives(&before).await?;
+    unaffected_feed.receives(&before).await?;
 
     lab.cut(0).await?;
     waits_for(&mut feed, &FeedEvent::Disconnected).await?;
     let lost = ann.frames("news", 3);
     ann.publish(&lost).await?;
-    spared.receives(&lost).await?;
+    unaffected_feed.receives(&lost).await?;
 
     lab.heal(0).await?;
     waits_for(&mut feed, &FeedEvent::Connected).await?;
     let after = ann.frames("news", 3);
     ann.publish(&after).await?;
-    spared.receives(&after).await?;
+    unaffected_feed.receives(&after).await?;
 
-    let mut last = before.len();
+    let mut last_sequence = before.len();
     // Some frames sent during the outage may arrive. They must be in order, without duplicates.
     loop {
         match feed.event("a frame or a gap").await? {
             FeedEvent::Frame { frame, .. } => {
-                let place = usize::try_from(frame.sequence).unwrap_or(usize::MAX);
-                require(place > last, format!("a sequence number above {last}"), Short(&frame))?;
-                last = place;
+                let sequence = usize::try_from(frame.sequence).unwrap_or(usize::MAX);
+                require(
+                    sequence > last_sequence,
+                    format!("a sequence number above {last_sequence}"),
+                    Short(&frame),
+                )?;
+                last_sequence = sequence;
                 if Some(&frame) == after.last() {
                     break;
                 }

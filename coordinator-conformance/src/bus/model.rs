@@ -9,13 +9,13 @@ use crate::report::Verdict;
 const STEPS: usize = 150;
 const TOPICS: [&str; 4] = ["a", "b", "ab", "a/b"];
 /// The maximum number of unread frames per feed, chosen to be below any queue's capacity.
-const UNREAD: usize = 40;
+const MAX_UNREAD: usize = 40;
 
 /// A subscription and the frames it has yet to receive.
 struct Subscriber<'a> {
     listener: Listener<'a>,
     topics: Vec<&'static str>,
-    due: Vec<Frame>,
+    unread: Vec<Frame>,
 }
 
 struct Run<'a> {
@@ -49,8 +49,8 @@ impl Run<'_> {
                 Ok(())
             }
             3 | 4 if !self.subscribers.is_empty() => {
-                let reads = self.random.below(self.subscribers.len());
-                self.catch_up(reads).await
+                let reader = self.random.below(self.subscribers.len());
+                self.catch_up(reader).await
             }
             _ => self.publish().await,
         }
@@ -58,18 +58,18 @@ impl Run<'_> {
 
     async fn subscribe(&mut self) -> Verdict {
         let peer = self.random.below(self.peers.len());
-        let wanted = self.random.next();
+        let topic_mask = self.random.next();
         let mut topics: Vec<_> = TOPICS
             .iter()
             .enumerate()
-            .filter(|(bit, _)| wanted >> bit & 1 == 1)
+            .filter(|(bit, _)| topic_mask & (1 << bit) != 0)
             .map(|(_, topic)| *topic)
             .collect();
         if topics.is_empty() {
             topics.push(TOPICS[0]);
         }
         let listener = self.peers[peer].listen(&topics).await?;
-        self.subscribers.push(Subscriber { listener, topics, due: Vec::new() });
+        self.subscribers.push(Subscriber { listener, topics, unread: Vec::new() });
         Ok(())
     }
 
@@ -87,10 +87,10 @@ impl Run<'_> {
         for subscriber in &mut self.subscribers {
             let received =
                 batch.iter().filter(|frame| subscriber.topics.contains(&frame.topic.name()));
-            subscriber.due.extend(received.cloned());
+            subscriber.unread.extend(received.cloned());
         }
         for subscriber in 0..self.subscribers.len() {
-            if self.subscribers[subscriber].due.len() > UNREAD {
+            if self.subscribers[subscriber].unread.len() > MAX_UNREAD {
                 self.catch_up(subscriber).await?;
             }
         }
@@ -99,7 +99,7 @@ impl Run<'_> {
 
     async fn catch_up(&mut self, subscriber: usize) -> Verdict {
         let subscriber = &mut self.subscribers[subscriber];
-        let due = std::mem::take(&mut subscriber.due);
-        subscriber.listener.receives_interleaved(&due).await
+        let unread = std::mem::take(&mut subscriber.unread);
+        subscriber.listener.receives_interleaved(&unread).await
     }
 }

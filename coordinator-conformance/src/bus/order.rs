@@ -21,10 +21,10 @@ pub(super) async fn order_holds_across_sizes(lab: &Bus) -> Verdict {
     let ann = lab.peer("ann").await?;
     let bob = lab.peer("bob").await?;
     let mut feed = bob.listen(&["news"]).await?;
-    let most = ann.bus.capabilities().payload_limit.unwrap_or(60_000).min(60_000);
+    let max_payload = ann.bus.capabilities().payload_limit.unwrap_or(60_000).min(60_000);
     let mut sent = Vec::new();
     for round in 0..30 {
-        let size = [3, most, 10, 9_000.min(most), 0][round % 5];
+        let size = [3, max_payload, 10, 9_000.min(max_payload), 0][round % 5];
         let frame = ann.frame("news", vec![b'x'; size]);
         if round % 4 == 0 {
             ann.publish(std::slice::from_ref(&frame)).await?;
@@ -52,7 +52,7 @@ pub(super) async fn rapid_messages_all_arrive(lab: &Bus) -> Verdict {
         Ok(())
     };
     let sent = batches.concat();
-    let (published, one, other) =
+    let (published, first_received, second_received) =
         tokio::join!(publishing, first.receives(&sent), second.receives(&sent));
-    published.and(one).and(other)
+    published.and(first_received).and(second_received)
 }

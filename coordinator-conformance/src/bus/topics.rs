@@ -27,10 +27,9 @@ pub(super) async fn odd_topics_arrive(lab: &Bus) -> Verdict {
         sent.push(batch);
     }
     // A frame that leaked from another topic would arrive before this last one.
-    for (name, feed) in names.iter().zip(&mut feeds) {
-        let last = ann.frames(name, 1);
+    for (index, feed) in feeds.iter_mut().enumerate() {
+        let last = ann.frames(&names[index], 1);
         ann.publish(&last).await?;
-        let index = names.iter().position(|other| other == name).unwrap_or(0);
         feed.receives(&sent[index]).await?;
         feed.receives(&last).await?;
     }
@@ -78,22 +77,22 @@ pub(super) async fn a_subscription_to_no_topic_gets_nothing(lab: &Bus) -> Verdic
 pub(super) async fn a_dropped_subscription_hurts_nobody(lab: &Bus) -> Verdict {
     let ann = lab.peer("ann").await?;
     let bob = lab.peer("bob").await?;
-    let mut stays = bob.listen(&["news"]).await?;
+    let mut lasting_feed = bob.listen(&["news"]).await?;
     for _ in 0..5 {
-        let passing = bob.listen(&["news", "other"]).await?;
+        let dropped_feed = bob.listen(&["news", "other"]).await?;
         let batch = ann.frames("news", 3);
         ann.publish(&batch).await?;
         // Drop the feed while it has unread frames.
-        drop(passing);
+        drop(dropped_feed);
         let more = ann.frames("other", 3);
         ann.publish(&more).await?;
-        stays.receives(&batch).await?;
+        lasting_feed.receives(&batch).await?;
     }
-    let mut again = bob.listen(&["news", "other"]).await?;
+    let mut new_feed = bob.listen(&["news", "other"]).await?;
     let after = [ann.frame("news", "after"), ann.frame("other", "after")];
     ann.publish(&after).await?;
-    stays.receives(&after[..1]).await?;
-    again.receives_interleaved(&after).await?;
+    lasting_feed.receives(&after[..1]).await?;
+    new_feed.receives_interleaved(&after).await?;
     Ok(())
 }
 
@@ -119,24 +118,24 @@ pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict
     // Channels are shared between namespaces, so use a unique name.
     let name = format!("{}_news", lab.namespace());
     let channel = [Topic::channel_named(&*name)];
-    let mut received = bob.subscribe(channel.to_vec(), Start::Now).await?;
+    let mut channel_feed = bob.subscribe(channel.to_vec(), Start::Now).await?;
     let numbered = ann.frame(&name, "first");
     let mut first = numbered.clone();
     first.topic = channel[0].clone();
     ann.publish(&[first]).await?;
-    if received.frame("the first frame on the channel").await? == numbered {
+    if channel_feed.frame("the first frame on the channel").await? == numbered {
         // The store has no channels, so this is an ordinary topic.
         return Ok(());
     }
 
-    let mut topic = bob.listen(&[&name]).await?;
+    let mut topic_feed = bob.listen(&[&name]).await?;
     for text in ["{\"sku\": \"4711\"}", "prices: 5 €", "line\nline"] {
         let mut message = ann.frame(&name, text);
         ann.publish(std::slice::from_ref(&message)).await?;
-        topic.receives(std::slice::from_ref(&message)).await?;
+        topic_feed.receives(std::slice::from_ref(&message)).await?;
         message.topic = channel[0].clone();
         ann.publish(std::slice::from_ref(&message)).await?;
-        let frame = received.frame(&format!("{text:?} from the channel")).await?;
+        let frame = channel_feed.frame(&format!("{text:?} from the channel")).await?;
         require_eq("the channel", &frame.topic, &message.topic)?;
         require_eq("the payload on the channel", &frame.payload, &message.payload)?;
     }

@@ -20,6 +20,13 @@ pub(crate) struct Worker<'a> {
     pub(crate) shard: ShardId,
 }
 
+#[derive(Clone, Copy)]
+pub(crate) struct SaveRequest<'a> {
+    pub(crate) token: u64,
+    pub(crate) number: u64,
+    pub(crate) position: &'a str,
+}
+
 impl Checkpoints {
     pub(crate) async fn worker(&self) -> Result<Worker<'_>, Stop> {
         Ok(self.worker_on(self.connect().await?))
@@ -53,7 +60,7 @@ pub(crate) fn save_fenced(by: Option<u64>) -> Save {
 
 impl Worker<'_> {
     /// Describes a request for a failure message.
-    fn call(&self, method: &str) -> String {
+    fn describe(&self, method: &str) -> String {
         format!(
             "`{method}` for shard {} in keyspace {}, group {}",
             self.shard, self.keyspace, self.group
@@ -74,35 +81,40 @@ impl Worker<'_> {
     pub(crate) async fn load(&self, token: u64) -> Result<Load, Stop> {
         let token = FencingToken::new(token);
         let call = self.store.load(&self.group, &self.keyspace, self.shard, token);
-        self.lab.succeeds(&self.call("load"), call).await
+        self.lab.succeeds(&self.describe("load"), call).await
     }
 
     /// Requires that `load` returns `wanted`.
     pub(crate) async fn load_is(&self, token: u64, wanted: Load, why: &str) -> Verdict {
         let response = self.load(token).await?;
-        require_eq(&format!("{} with token {token} ({why})", self.call("load")), &response, &wanted)
+        require_eq(
+            &format!("{} with token {token} ({why})", self.describe("load")),
+            &response,
+            &wanted,
+        )
     }
 
     pub(crate) async fn save(&self, token: u64, number: u64, position: &str) -> Result<Save, Stop> {
         let checkpoint = self.checkpoint(token, number, position);
-        self.lab.succeeds(&self.call("save"), self.store.save(&checkpoint)).await
+        self.lab.succeeds(&self.describe("save"), self.store.save(&checkpoint)).await
     }
 
     /// Requires that `save` returns `wanted`.
     pub(crate) async fn save_is(
         &self,
-        (token, number, position): (u64, u64, &str),
+        SaveRequest { token, number, position }: SaveRequest<'_>,
         wanted: Save,
         why: &str,
     ) -> Verdict {
         let response = self.save(token, number, position).await?;
-        let what = format!("{} with number {number} and token {token} ({why})", self.call("save"));
+        let what =
+            format!("{} with number {number} and token {token} ({why})", self.describe("save"));
         require_eq(&what, &response, &wanted)
     }
 
     /// Requires that `save` returns `Saved`.
     pub(crate) async fn saved(&self, token: u64, number: u64, position: &str) -> Verdict {
-        let save = (token, number, position);
+        let save = SaveRequest { token, number, position };
         self.save_is(save, Save::Saved, "no higher token has claimed the shard").await
     }
 }

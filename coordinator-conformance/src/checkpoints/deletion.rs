@@ -2,7 +2,7 @@
 
 use coordinator_core::{ErrorKind, FencingToken, ShardId};
 
-use super::client::{Checkpoints, Worker, loaded, save_fenced};
+use super::client::{Checkpoints, SaveRequest, Worker, loaded, save_fenced};
 use crate::report::{Verdict, require_eq};
 
 pub(super) async fn a_deletion_spares_newer_claims(lab: &Checkpoints) -> Verdict {
@@ -24,7 +24,8 @@ pub(super) async fn a_deletion_spares_newer_claims(lab: &Checkpoints) -> Verdict
     worker.load_is(10, kept(), "it wasn't deleted").await?;
     delete_is(&worker, 10, true, "the fence is 10").await?;
     let why = "the checkpoint was deleted";
-    worker.save_is((10, 2, "page 2"), save_fenced(None), why).await?;
+    let save = SaveRequest { token: 10, number: 2, position: "page 2" };
+    worker.save_is(save, save_fenced(None), why).await?;
     worker.load_is(11, loaded(None), why).await?;
     neighbor.load_is(10, kept(), "it wasn't deleted").await
 }

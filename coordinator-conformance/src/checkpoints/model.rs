@@ -7,7 +7,7 @@ use coordinator_core::{Load, Position, Save, ShardId};
 
 use super::client::{Checkpoints, Worker, load_fenced, save_fenced};
 use crate::random::Random;
-use crate::report::{Verdict, violation};
+use crate::report::{Verdict, recent_steps, violation};
 
 const STEPS: usize = 300;
 
@@ -52,9 +52,8 @@ pub(super) async fn random_calls_match_the_model(lab: &Checkpoints) -> Verdict {
 }
 
 impl Run<'_> {
-    fn differs(&self, wanted: impl Debug, seen: impl Debug) -> Verdict {
-        let from = self.log.len().saturating_sub(12);
-        let history = self.log[from..].join("; ");
+    fn mismatch(&self, wanted: impl Debug, seen: impl Debug) -> Verdict {
+        let history = recent_steps(&self.log);
         Err(violation(format!("{wanted:?}, after: {history}"), seen))
     }
 
@@ -74,16 +73,16 @@ impl Run<'_> {
         let wanted = match shard.claim {
             Some(Claim { fence, .. }) if token < fence => load_fenced(fence),
             claim => {
-                shard.claim = claim
-                    .filter(|claim| claim.fence == token)
-                    .or(Some(Claim { fence: token, last_save: None }));
+                if claim.is_none_or(|claim| token > claim.fence) {
+                    shard.claim = Some(Claim { fence: token, last_save: None });
+                }
                 Load::Loaded(shard.position.as_deref().map(Position::new))
             }
         };
         if response == wanted {
             return Ok(());
         }
-        self.differs(wanted, response)
+        self.mismatch(wanted, response)
     }
 
     async fn save(&mut self) -> Verdict {
@@ -102,7 +101,7 @@ impl Run<'_> {
         if response == wanted {
             return Ok(());
         }
-        self.differs(wanted, response)
+        self.mismatch(wanted, response)
     }
 }
 
@@ -114,10 +113,13 @@ impl Shard {
         if token < fence {
             return save_fenced(Some(fence));
         }
-        let last = last_save.filter(|_| token == fence);
-        let is_retry = last == Some(number) && self.position.as_deref() == Some(position);
-        if last.is_some_and(|last| number <= last) && !is_retry {
-            return Save::Superseded;
+        if token == fence
+            && let Some(last_save) = last_save
+        {
+            let is_retry = number == last_save && self.position.as_deref() == Some(position);
+            if number <= last_save && !is_retry {
+                return Save::Superseded;
+            }
         }
         self.claim = Some(Claim { fence: token, last_save: Some(number) });
         self.position = Some(position.to_owned());

@@ -7,7 +7,7 @@ use coordinator_core::{
 };
 use tokio::time::sleep;
 
-use super::client::{Checkpoints, load_fenced, loaded, save_fenced};
+use super::client::{Checkpoints, SaveRequest, load_fenced, loaded, save_fenced};
 use crate::lab::SHORT;
 use crate::probe::odd_names;
 use crate::report::{Verdict, require, require_eq};
@@ -26,7 +26,8 @@ pub(super) async fn shards_do_not_touch_each_other(lab: &Checkpoints) -> Verdict
         worker.keyspace = (*keyspace).into();
         worker.shard = ShardId::new(*shard);
         let position = format!("of {group} {keyspace} {shard}");
-        worker.save_is((token, 1, &position), save_fenced(None), "the shard is new").await?;
+        let save = SaveRequest { token, number: 1, position: &position };
+        worker.save_is(save, save_fenced(None), "the shard is new").await?;
         worker.load_is(token, loaded(None), "nothing has been saved").await?;
         worker.saved(token, 1, &position).await?;
     }
@@ -45,7 +46,8 @@ pub(super) async fn namespaces_do_not_touch_each_other(lab: &Checkpoints) -> Ver
     let there = lab.worker_on(lab.connect_elsewhere().await?);
     here.load(9).await?;
     here.saved(9, 1, "here").await?;
-    there.save_is((9, 2, "there"), save_fenced(None), "the namespace is new").await?;
+    let save = SaveRequest { token: 9, number: 2, position: "there" };
+    there.save_is(save, save_fenced(None), "the namespace is new").await?;
     there.load_is(5, loaded(None), "the namespace is new").await?;
     there.saved(5, 1, "there").await?;
     here.load_is(9, loaded(Some("here")), "only another namespace changed").await
@@ -120,8 +122,9 @@ pub(super) async fn connections_name_their_store(lab: &Checkpoints) -> Verdict {
         lab.connect().await?.store(),
         lab.connect_elsewhere().await?.store(),
     ];
+    let [first, second, other_namespace] = &ids;
     require(
-        ids[0] == ids[1] && ids[0] != ids[2],
+        first == second && first != other_namespace,
         "the same store ID for both connections to a namespace, and a different ID in \
          another namespace",
         ids,

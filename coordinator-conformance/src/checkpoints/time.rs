@@ -52,7 +52,7 @@ pub(super) async fn intact_since_covers_lost_writes(lab: &Checkpoints) -> Verdic
     lab.retry_after_restart("`store_time`", read, CheckpointError::kind).await?;
     let after = worker.time().await?;
     require(
-        after.intact_since >= Some(saved_by),
+        after.intact_since.is_some_and(|since| since >= saved_by),
         format!("`intact_since` to be at least {saved_by} after data loss"),
         after,
     )?;
@@ -78,7 +78,9 @@ impl Worker<'_> {
 
     async fn time(&self) -> Result<StoreTime, Stop> {
         match self.optional_time().await? {
-            Some(time) if time.intact_since <= Some(time.unix_millis) => Ok(time),
+            Some(time) if time.intact_since.is_none_or(|since| since <= time.unix_millis) => {
+                Ok(time)
+            }
             Some(time) => Err(violation("`intact_since` not to be in the future", time)),
             None => Err(violation("`store_time` to keep returning a time", "none")),
         }

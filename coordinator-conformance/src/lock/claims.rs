@@ -1,7 +1,7 @@
 //! Checks that retries are distinguished from new claims.
 
 use coordinator_core::{Acquisition, Key, Renewal};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::client::Locks;
 use super::tokens::require_increase;
@@ -35,7 +35,7 @@ pub(super) async fn asking_again_prolongs_nothing(lab: &Locks) -> Verdict {
             let sent_at = Instant::now();
             let (claim, token) = ann.take(&key, ttl).await?;
             until(sent_at, ttl * 8 / 10).await;
-            let again = Instant::now();
+            let retried_at = Instant::now();
             let response = ann.acquire(&claim).await?;
             if observed_within(sent_at, ttl) == Observation::TooLate {
                 return Ok(Observation::TooLate);
@@ -44,12 +44,12 @@ pub(super) async fn asking_again_prolongs_nothing(lab: &Locks) -> Verdict {
             until(sent_at, ttl).await;
             // If the second request had reset the expiry, the grant would last a full TTL from that
             // request.
-            while observed_within(again, ttl) == Observation::InTime {
+            while observed_within(retried_at, ttl) == Observation::InTime {
                 let rival = bob.claim(&key, ttl);
                 if let Acquisition::Granted(_) = bob.acquire(&rival).await? {
-                    return Ok(observed_within(again, ttl));
+                    return Ok(observed_within(retried_at, ttl));
                 }
-                until(Instant::now(), ttl / 50).await;
+                sleep(ttl / 50).await;
             }
             let what =
                 format!("{key} to expire one TTL after the grant despite the retried `acquire`");
@@ -65,7 +65,7 @@ pub(super) async fn a_released_claim_is_never_granted_again(lab: &Locks) -> Verd
     let key = Key::new("k");
     let (claim, token) = ann.take(&key, lab.long()).await?;
     ann.release_held(&claim, token).await?;
-    ann.is_rejected(&claim, "the claim was released").await?;
+    ann.require_rejected(&claim, "the claim was released").await?;
     bob.require_free(&key, "after a rejected claim").await?;
     let (_, second) = ann.take(&key, lab.long()).await?;
     require_increase("a release", token, second)

@@ -200,7 +200,7 @@ impl Client<'_> {
         require_eq(&format!("the holder of {key} ({why})"), &seen, &None)
     }
 
-    pub(crate) async fn is_rejected(&self, claim: &Claim, why: &str) -> Verdict {
+    pub(crate) async fn require_rejected(&self, claim: &Claim, why: &str) -> Verdict {
         let what = format!("`acquire` ({why})");
         let call = self.backend.acquire(claim);
         self.lab.rejected(&what, call, LockError::kind).await

@@ -12,25 +12,28 @@ use crate::process::Process;
 use crate::report::{Stop, Verdict, require_eq, violation};
 use crate::timing::{lasts, outlasts_runtime};
 
-const CROWD: usize = 10;
+const CONTENDERS: usize = 10;
 
 pub(super) async fn of_many_claims_at_once_one_is_granted(lab: &Locks) -> Verdict {
     let mut clients = Vec::new();
-    for number in 0..CROWD {
+    for number in 0..CONTENDERS {
         clients.push(lab.client(&format!("member-{number}")).await?);
     }
     for round in 0..5 {
         let key = Key::new(format!("crowd-{round}"));
-        let call = clients.iter().map(|client| async {
+        let acquires = clients.iter().map(|client| async {
             let claim = client.claim(&key, lab.long());
             client.acquire(&claim).await
         });
-        check_crowd(&clients, join_all(call).await)?;
+        require_one_winner(&clients, join_all(acquires).await)?;
     }
     Ok(())
 }
 
-fn check_crowd(clients: &[Client<'_>], responses: Vec<Result<Acquisition, Stop>>) -> Verdict {
+fn require_one_winner(
+    clients: &[Client<'_>],
+    responses: Vec<Result<Acquisition, Stop>>,
+) -> Verdict {
     let responses = responses.into_iter().collect::<Result<Vec<_>, _>>()?;
     let grants: Vec<_> = clients
         .iter()
@@ -95,10 +98,10 @@ pub(super) async fn still_held(
     let what = format!("`acquire` and `holder` to report {key} as held with token {token}");
     lasts(&what, from, ttl, async || {
         let claim = rival.claim(key, ttl);
-        let (response, seen) = tokio::try_join!(rival.acquire(&claim), rival.holder(key))?;
+        let (response, holder) = tokio::try_join!(rival.acquire(&claim), rival.holder(key))?;
         let held = matches!(&response, Acquisition::HeldBy(reported) if reported.token == token)
-            && seen.as_ref().is_some_and(|seen| seen.token == token);
-        Ok((!held).then(|| format!("{response:?} and {seen:?}")))
+            && holder.as_ref().is_some_and(|holder| holder.token == token);
+        Ok((!held).then(|| format!("{response:?} and {holder:?}")))
     })
     .await
 }
@@ -113,7 +116,7 @@ pub(super) async fn a_renewal_lasts_a_whole_ttl(lab: &Locks) -> Verdict {
             let (claim, token) = ann.take(&key, ttl).await?;
             for _ in 0..2 {
                 until(sent_at, ttl / 2).await;
-                let again = Instant::now();
+                let renewed_at = Instant::now();
                 let renewal = ann.renew(&claim, token).await?;
                 if observed_within(sent_at, ttl) == Observation::TooLate {
                     return Ok(Observation::TooLate);
@@ -121,7 +124,7 @@ pub(super) async fn a_renewal_lasts_a_whole_ttl(lab: &Locks) -> Verdict {
                 let what =
                     format!("`renew` of {key} (the lease must last the whole TTL of {ttl:?})");
                 require_eq(&what, &renewal, &Renewal::Renewed)?;
-                sent_at = again;
+                sent_at = renewed_at;
             }
             still_held(bob, &key, sent_at, ttl, token).await
         })

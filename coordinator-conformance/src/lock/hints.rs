@@ -88,28 +88,30 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
     let expected = "the lease to be reserved for the claim that was woken";
 
     let began = Instant::now();
-    let mut passed_by = 0;
-    while began.elapsed() < LONG && passed_by < 3 {
+    let mut times_overtaken = 0;
+    while began.elapsed() < LONG && times_overtaken < 3 {
         let (claim, token) = ann.take(&key, lab.long()).await?;
         let first = bob.claim(&key, lab.long());
         let second = bob.claim(&key, lab.long());
-        let released = async {
+        let release = async {
             wait_until_queued(&bob, &key).await?;
             let sent_at = Instant::now();
             ann.release_held(&claim, token).await?;
             Ok::<_, Stop>(sent_at)
         };
-        let waited = timeout(SOON + lab.patience(), bob.backend.wait_turn(&first));
-        let (released, _hint) = tokio::join!(released, waited);
-        let released = released?;
+        let wait = timeout(SOON + lab.patience(), bob.backend.wait_turn(&first));
+        let (release_result, _hint) = tokio::join!(release, wait);
+        let released_at = release_result?;
         let attempt = bob.acquire(&second).await?;
-        let in_its_turn = released.elapsed() < SHORTEST_TURN;
+        let in_its_turn = released_at.elapsed() < SHORTEST_TURN;
         match (attempt, bob.acquire(&first).await?) {
             (Acquisition::HeldBy(_), Acquisition::Granted(token)) => {
                 return bob.release_held(&first, token).await;
             }
             (Acquisition::Granted(token), _) => {
-                passed_by += u32::from(in_its_turn);
+                if in_its_turn {
+                    times_overtaken += 1;
+                }
                 bob.release_held(&second, token).await?;
             }
             (Acquisition::HeldBy(_), Acquisition::HeldBy(holder)) => {
@@ -121,7 +123,7 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
         }
     }
 
-    if passed_by == 0 {
+    if times_overtaken == 0 {
         return Err(Stop::Skip(Skip::TooSlow));
     }
     Err(violation(expected, "another claim from the same process acquired it every time"))

@@ -57,14 +57,14 @@ async fn keep_all(client: &Client<'_>, round: usize, ttl: Duration) -> Result<()
         let claim = client.claim(&Key::new(format!("{round}-{number}")), ttl);
         leases.spawn(keep(client.backend.clone(), claim, burst.clone()));
     }
-    let mut kept = Ok(());
+    let mut outcome = Ok(());
     while let Some(lease) = leases.join_next().await {
         match lease.map_err(|panic| NotKept::Wrong(panic.to_string()))? {
             wrong @ Err(NotKept::Wrong(_)) => return wrong,
-            lease @ (Ok(()) | Err(NotKept::Late(_))) => kept = kept.and(lease),
+            lease @ (Ok(()) | Err(NotKept::Late(_))) => outcome = outcome.and(lease),
         }
     }
-    kept
+    outcome
 }
 
 /// Acquires a free lease and renews it three times per TTL, as a node would. Each request has a
@@ -75,13 +75,13 @@ async fn keep(
     burst: Arc<Semaphore>,
 ) -> Result<(), NotKept> {
     let permit = burst.acquire().await;
-    let mut renewed = Instant::now();
+    let mut renewed_at = Instant::now();
     let token = acquire(&*backend, &claim).await?;
     drop(permit);
     let began = Instant::now();
     while began.elapsed() < claim.ttl * 3 {
-        sleep_until(renewed + claim.ttl / 3).await;
-        renewed = renew(&*backend, &claim, token, renewed).await?;
+        sleep_until(renewed_at + claim.ttl / 3).await;
+        renewed_at = renew(&*backend, &claim, token, renewed_at).await?;
     }
     Ok(())
 }
@@ -109,21 +109,21 @@ async fn acquire(backend: &dyn LockBackend, claim: &Claim) -> Result<FencingToke
     }
 }
 
-/// Renews a lease whose last successful request was sent at `renewed`. Returns the new send time.
+/// Renews a lease whose last successful request was sent at `renewed_at`. Returns the new send time.
 async fn renew(
     backend: &dyn LockBackend,
     claim: &Claim,
     token: FencingToken,
-    renewed: Instant,
+    renewed_at: Instant,
 ) -> Result<Instant, NotKept> {
     let ttl = claim.ttl;
     let key = &claim.key;
     loop {
         let sent_at = Instant::now();
         let response = timeout(ttl / 3, backend.renew(claim, token)).await;
-        let is_late = observed_within(renewed, ttl) == Observation::TooLate;
+        let is_late = observed_within(renewed_at, ttl) == Observation::TooLate;
         let seen = || {
-            let after = renewed.elapsed();
+            let after = renewed_at.elapsed();
             format!("{response:?} for {key} after {after:?}, with a TTL of {ttl:?}")
         };
         match &response {

@@ -62,8 +62,8 @@ pub(super) async fn a_store_that_forgot_grants_nothing_at_first(lab: &Locks) -> 
         // Quarantine also covers unused keys because the store no longer knows which keys were
         // held.
         quarantined(&bob, &bob.claim(&fresh, lab.long())).await?;
-        let left = quarantined(&bob, &claim).await?;
-        granted_after(&bob, &claim, left).await?;
+        let ends_within = quarantined(&bob, &claim).await?;
+        granted_after(&bob, &claim, ends_within).await?;
         Ok(())
     })
     .await
@@ -171,8 +171,8 @@ pub(super) async fn tokens_rise_over_lost_writes(lab: &Locks) -> Verdict {
         let (_, lost) = ann.take(&key, lab.long()).await?;
         lab.roll_back().await?;
         let claim = bob.claim(&key, lab.long());
-        let left = quarantined(&bob, &claim).await?;
-        let after = granted_after(&bob, &claim, left).await?;
+        let ends_within = quarantined(&bob, &claim).await?;
+        let after = granted_after(&bob, &claim, ends_within).await?;
         require_increase("a failover that lost the last grant", lost, after)
     })
     .await

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::client::{Client, Locks, with_short_ttl};
 use crate::random::Random;
-use crate::report::{Stop, Verdict, require, violation};
+use crate::report::{Stop, Verdict, recent_steps, require, violation};
 use crate::skip::Skip;
 
 const STEPS: usize = 250;
@@ -16,7 +16,7 @@ const STEPS: usize = 250;
 /// The expected state of one key.
 #[derive(Debug, Default)]
 struct Lease {
-    last: FencingToken,
+    last_token: FencingToken,
     held: Option<Grant>,
     /// The most recently released claim. Cleared by the next grant.
     released: Option<Claim>,
@@ -144,12 +144,11 @@ impl Run<'_> {
         }
     }
 
-    fn differs(&self, wanted: &str, seen: impl std::fmt::Debug) -> Verdict {
+    fn mismatch(&self, wanted: &str, seen: impl std::fmt::Debug) -> Verdict {
         if self.valid_until.is_some_and(|until| Instant::now() >= until) {
             return Err(Stop::Skip(Skip::TooSlow));
         }
-        let from = self.log.len().saturating_sub(12);
-        let history = self.log[from..].join("; ");
+        let history = recent_steps(&self.log);
         Err(violation(format!("{wanted}, after: {history}"), seen))
     }
 
@@ -159,7 +158,7 @@ impl Run<'_> {
         let ttl = self.ttl();
         let mut claim = self.clients[client].claim(&key, ttl);
         if self.random.below(4) == 0 {
-            let floor = self.lease(&key).last.get() + self.random.next() % 1_000;
+            let floor = self.lease(&key).last_token.get() + self.random.next() % 1_000;
             claim.floor = Some(FencingToken::new(floor));
         }
         self.submit(client, claim).await
@@ -170,14 +169,14 @@ impl Run<'_> {
             return Ok(());
         };
         let lease = self.leases.entry(grant.claim.key.clone()).or_default();
-        let lasts = lease.held.as_ref().is_some_and(|held| held.token == grant.token);
-        if lasts {
+        let is_held = lease.held.as_ref().is_some_and(|held| held.token == grant.token);
+        if is_held {
             return self.submit(grant.client, grant.claim).await;
         }
         if lease.released.as_ref() == Some(&grant.claim) {
             self.log.push(format!("retry claim {} from client {}", grant.claim.id, grant.client));
             let client = &self.clients[grant.client];
-            return client.is_rejected(&grant.claim, "the claim was released").await;
+            return client.require_rejected(&grant.claim, "the claim was released").await;
         }
         // The store may forget older claims, so the result of retrying them is unspecified.
         Ok(())
@@ -187,34 +186,35 @@ impl Run<'_> {
         let sent_at = Instant::now();
         let response = self.clients[client].acquire(&claim).await?;
         let lease = self.leases.entry(claim.key.clone()).or_default();
-        let last = lease.last;
+        let last_token = lease.last_token;
         let held = lease.held.clone();
         self.log.push(format!("{client} claims {} as {}: {response:?}", claim.key, claim.id));
+
+        let is_retry_of = |grant: &Grant| grant.client == client && grant.claim.id == claim.id;
         match (response, held) {
             (Acquisition::Granted(token), None) => {
-                let least = last.max(claim.floor.unwrap_or_default());
-                require(token > least, format!("a token above {least}"), token)?;
+                let floor = last_token.max(claim.floor.unwrap_or_default());
+                require(token > floor, format!("a token above {floor}"), token)?;
                 let until = sent_at + claim.ttl;
                 let grant = Grant { client, claim, token, until };
-                lease.last = token;
+                lease.last_token = token;
                 lease.released = None;
                 lease.held = Some(grant.clone());
                 self.grants.push(grant);
                 Ok(())
             }
             (Acquisition::Granted(token), Some(held))
-                if (held.client, held.claim.id, held.token) == (client, claim.id, token) =>
+                if token == held.token && is_retry_of(&held) =>
             {
                 Ok(())
             }
             (Acquisition::HeldBy(reported), Some(held))
-                if reported.token == held.token
-                    && (held.client, held.claim.id) != (client, claim.id) =>
+                if reported.token == held.token && !is_retry_of(&held) =>
             {
                 Ok(())
             }
             (response, held) => {
-                self.differs(&format!("a result consistent with {held:?}"), response)
+                self.mismatch(&format!("a result consistent with {held:?}"), response)
             }
         }
     }
@@ -241,7 +241,7 @@ impl Run<'_> {
         if response == wanted {
             return Ok(());
         }
-        self.differs(&format!("{wanted:?} for {}", grant.token), response)
+        self.mismatch(&format!("{wanted:?} for {}", grant.token), response)
     }
 
     async fn release(&mut self) -> Verdict {
@@ -262,7 +262,7 @@ impl Run<'_> {
         if response == wanted {
             return Ok(());
         }
-        self.differs(&format!("{wanted:?} for {}", grant.token), response)
+        self.mismatch(&format!("{wanted:?} for {}", grant.token), response)
     }
 
     async fn compare(&mut self) -> Verdict {
@@ -274,6 +274,6 @@ impl Run<'_> {
         if reported == wanted {
             return Ok(());
         }
-        self.differs(&format!("{wanted:?} as the holder of {key}"), reported)
+        self.mismatch(&format!("{wanted:?} as the holder of {key}"), reported)
     }
 }

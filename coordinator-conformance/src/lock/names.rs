@@ -44,8 +44,9 @@ pub(super) async fn connections_name_their_store(lab: &Locks) -> Verdict {
         lab.connect().await?.store(),
         lab.connect_elsewhere().await?.store(),
     ];
+    let [first, second, other_namespace] = &ids;
     require(
-        ids[0] == ids[1] && ids[0] != ids[2],
+        first == second && first != other_namespace,
         "the same store ID for both connections to a namespace, and a different ID in \
          another namespace",
         ids,
@@ -58,7 +59,7 @@ pub(super) async fn a_malformed_key_is_rejected(lab: &Locks) -> Verdict {
     for name in ["", too_long.as_str()] {
         let claim = ann.claim(&Key::new(name), lab.long());
         let why = format!("the key is {} bytes", name.len());
-        ann.is_rejected(&claim, &why).await?;
+        ann.require_rejected(&claim, &why).await?;
     }
     ann.take(&Key::new("k"), lab.long()).await?;
     Ok(())
@@ -70,7 +71,8 @@ pub(super) async fn a_ttl_out_of_bounds_is_rejected(lab: &Locks) -> Verdict {
     let longest = lab.settings().max_ttl;
     for ttl in [Duration::ZERO, longest + Duration::from_millis(1), longest * 100] {
         let claim = ann.claim(&key, ttl);
-        ann.is_rejected(&claim, &format!("the TTL is {ttl:?}; the limit is {longest:?}")).await?;
+        ann.require_rejected(&claim, &format!("the TTL is {ttl:?}; the limit is {longest:?}"))
+            .await?;
         ann.require_free(&key, "after a rejected claim").await?;
     }
     ann.take(&key, longest).await?;

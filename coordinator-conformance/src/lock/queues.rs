@@ -54,26 +54,26 @@ async fn serve(
     let key = &key;
     let count = waiters.len();
     let (claim, token) = ann.take(key, lab.long()).await?;
-    let begun = &watch::Sender::new(0);
+    let queue_length = &watch::Sender::new(0);
     let served = &RefCell::new(Vec::new());
     let releases = &RefCell::new(Vec::new());
 
     let waiting = waiters.iter().enumerate().map(|(number, waiter)| async move {
-        reaches(begun, number).await;
+        wait_for_count(queue_length, number).await;
         let claim = waiter.claim(key, lab.long());
-        let known = async {
-            let known = wait_until_queued(waiter, key).await;
-            begun.send_replace(number + 1);
-            known
+        let enqueue = async {
+            let queued = wait_until_queued(waiter, key).await;
+            queue_length.send_replace(number + 1);
+            queued
         };
-        let (taken, known) = tokio::join!(take_turn(waiter, &claim), known);
-        known?;
+        let (taken, queued) = tokio::join!(take_turn(waiter, &claim), enqueue);
+        queued?;
         served.borrow_mut().push(number);
         releases.borrow_mut().push(Instant::now());
         waiter.release_held(&claim, taken?).await
     });
     let release = async {
-        reaches(begun, count).await;
+        wait_for_count(queue_length, count).await;
         releases.borrow_mut().push(Instant::now());
         ann.release_held(&claim, token).await
     };
@@ -100,10 +100,11 @@ async fn serve(
     {
         return Ok(Observation::TooLate);
     }
-    require_eq("the grant order", &served, &in_order).map(|()| Observation::InTime)
+    require_eq("the grant order", &served, &in_order)?;
+    Ok(Observation::InTime)
 }
 
-async fn reaches(count: &watch::Sender<usize>, wanted: usize) {
+async fn wait_for_count(count: &watch::Sender<usize>, wanted: usize) {
     let mut count = count.subscribe();
     // The sender outlives all receivers.
     drop(count.wait_for(|count| *count >= wanted).await);
@@ -128,14 +129,14 @@ pub(super) async fn a_turn_that_is_not_taken_passes_on(lab: &Locks) -> Verdict {
     let amy = lab.client("amy").await?;
     let eve = lab.client("eve").await?;
     let dan = lab.client("dan").await?;
-    let silent = bob.claim(&key, lab.long());
-    let mute = amy.claim(&key, lab.long());
+    let bob_claim = bob.claim(&key, lab.long());
+    let amy_claim = amy.claim(&key, lab.long());
     let next = dan.claim(&key, lab.long());
 
-    let first_idle = bob.backend.wait_turn(&silent);
+    let first_idle = bob.backend.wait_turn(&bob_claim);
     let second_idle = async {
         wait_until_queued(&bob, &key).await?;
-        drop(amy.backend.wait_turn(&mute).await);
+        drop(amy.backend.wait_turn(&amy_claim).await);
         Ok::<_, Stop>(())
     };
     let ahead = async {
@@ -150,7 +151,7 @@ pub(super) async fn a_turn_that_is_not_taken_passes_on(lab: &Locks) -> Verdict {
         tokio::select! {
             biased;
             _ = wait => {}
-            known = wait_until_queued(&eve, &key) => known?,
+            queued = wait_until_queued(&eve, &key) => queued?,
         }
         let release = async {
             wait_until_queued(&dan, &key).await?;

@@ -41,14 +41,18 @@ pub(super) async fn an_expired_grant_is_not_renewed(lab: &Locks) -> Verdict {
     wait_for_expiry(&bob, &key, SHORT).await?;
     ann.renew_is(&claim, token, Renewal::Lost, "the grant has expired").await?;
     bob.require_free(&key, "after a late renewal").await?;
-    is_not_granted_again(&ann, &claim, token).await?;
+    require_not_granted_again(&ann, &claim, token).await?;
     let requests = [Late::Renew, Late::Release, Late::Acquire];
-    let refused = join_all(requests.map(|late| is_refused_after_expiry(&ann, late))).await;
+    let refused = join_all(requests.map(|late| require_refusal_after_expiry(&ann, late))).await;
     refused.into_iter().collect()
 }
 
 /// Requires that retrying an expired claim either fails or returns a new token.
-async fn is_not_granted_again(client: &Client<'_>, claim: &Claim, token: FencingToken) -> Verdict {
+async fn require_not_granted_again(
+    client: &Client<'_>,
+    claim: &Claim,
+    token: FencingToken,
+) -> Verdict {
     let call = client.backend.acquire(claim);
     match client.lab.within("acquire", call).await? {
         Ok(Acquisition::Granted(new)) => require_increase("an expiry", token, new),
@@ -67,7 +71,7 @@ enum Late {
 
 /// Sends the request just after expiry, before a read can trigger lazy cleanup. A lease may outlast
 /// its TTL (clause 2), so this uses the expiry reported by the store.
-async fn is_refused_after_expiry(client: &Client<'_>, late: Late) -> Verdict {
+async fn require_refusal_after_expiry(client: &Client<'_>, late: Late) -> Verdict {
     just_after_expiry(client.lab, &format!("late-{late:?}"), async |ttl, key| {
         let key = Key::new(key);
         let sent_at = Instant::now();
@@ -85,7 +89,7 @@ async fn is_refused_after_expiry(client: &Client<'_>, late: Late) -> Verdict {
             Late::Release => {
                 client.release_is(&claim, token, Release::NotHeld, why).await?;
             }
-            Late::Acquire => is_not_granted_again(client, &claim, token).await?,
+            Late::Acquire => require_not_granted_again(client, &claim, token).await?,
         }
         Ok(sent_at)
     })
@@ -168,7 +172,7 @@ pub(super) async fn a_release_after_a_loss_is_answered(lab: &Locks) -> Verdict {
 
 /// Hands a lease off to a successor, and skips the check if the backend doesn't reserve the lease.
 /// Returns `None` if the competing `acquire` finished too late for a conclusive result.
-async fn kept_for(
+async fn reserve_for(
     lab: &Locks,
     key: &Key,
     next: &MemberId,
@@ -199,7 +203,7 @@ pub(super) async fn a_lease_kept_for_a_successor_is_its(lab: &Locks) -> Verdict 
     lab.timed(|_, key| {
         Box::pin(async move {
             let key = Key::new(key);
-            let Some((_, token)) = kept_for(lab, &key, &bob.owner).await? else {
+            let Some((_, token)) = reserve_for(lab, &key, &bob.owner).await? else {
                 return Ok(Observation::TooLate);
             };
             let (_, new) = bob.take(&key, lab.long()).await?;
@@ -215,7 +219,7 @@ pub(super) async fn a_lease_is_not_kept_for_long(lab: &Locks) -> Verdict {
     lab.timed(|_, key| {
         Box::pin(async move {
             let key = Key::new(key);
-            let Some((sent_at, token)) = kept_for(lab, &key, &"nobody".into()).await? else {
+            let Some((sent_at, token)) = reserve_for(lab, &key, &"nobody".into()).await? else {
                 return Ok(Observation::TooLate);
             };
             until(sent_at, RESERVATION).await;

@@ -10,10 +10,10 @@ use crate::report::{Verdict, require, require_eq};
 use crate::timing::follows_the_clock;
 
 /// Requires that the token increased and is below [`NUMBER_LIMIT`].
-pub(super) fn require_increase(over: &str, before: FencingToken, after: FencingToken) -> Verdict {
+pub(super) fn require_increase(event: &str, before: FencingToken, after: FencingToken) -> Verdict {
     require(
         after > before && after.get() < NUMBER_LIMIT,
-        format!("a token above {before} and below {NUMBER_LIMIT} after {over}"),
+        format!("a token above {before} and below {NUMBER_LIMIT} after {event}"),
         after,
     )
 }
@@ -22,13 +22,13 @@ pub(super) async fn tokens_rise_over_releases(lab: &Locks) -> Verdict {
     let ann = lab.client("ann").await?;
     let bob = lab.client("bob").await?;
     let key = Key::new("k");
-    let mut last = FencingToken::new(0);
+    let mut last_token = FencingToken::new(0);
     for turn in 0..10 {
         let client = if turn % 3 == 0 { &ann } else { &bob };
         let (claim, token) = client.take(&key, lab.long()).await?;
-        require_increase("a release", last, token)?;
+        require_increase("a release", last_token, token)?;
         client.release_held(&claim, token).await?;
-        last = token;
+        last_token = token;
     }
     Ok(())
 }
@@ -37,12 +37,12 @@ pub(super) async fn tokens_rise_over_expiry(lab: &Locks) -> Verdict {
     let ann = lab.client("ann").await?;
     let bob = lab.client("bob").await?;
     let key = Key::new("k");
-    let (_, mut last) = ann.take(&key, SHORT).await?;
+    let (_, mut last_token) = ann.take(&key, SHORT).await?;
     for client in [&bob, &bob, &ann] {
         let (_, token) =
             client.eventually_granted(&key, SHORT, SHORT, "its TTL has passed").await?;
-        require_increase("an expiry", last, token)?;
-        last = token;
+        require_increase("an expiry", last_token, token)?;
+        last_token = token;
     }
     Ok(())
 }
@@ -76,14 +76,18 @@ pub(super) async fn tokens_exceed_the_floor(lab: &Locks) -> Verdict {
 pub(super) async fn a_floor_from_far_ahead_is_ignored(lab: &Locks) -> Verdict {
     let ann = lab.client("ann").await?;
     let key = Key::new("k");
-    let mut last = FencingToken::new(0);
-    for far in [NUMBER_LIMIT - 3, NUMBER_LIMIT - 2, u64::MAX] {
-        let claim = ann.claim(&key, lab.long()).floor(Some(FencingToken::new(far)));
+    let mut last_token = FencingToken::new(0);
+    for floor in [NUMBER_LIMIT - 3, NUMBER_LIMIT - 2, u64::MAX] {
+        let claim = ann.claim(&key, lab.long()).floor(Some(FencingToken::new(floor)));
         let token = ann.granted(&claim).await?;
-        require_increase("a release", last, token)?;
-        require(token.get() < NUMBER_LIMIT / 2, format!("a floor of {far} to be ignored"), token)?;
+        require_increase("a release", last_token, token)?;
+        require(
+            token.get() < NUMBER_LIMIT / 2,
+            format!("a floor of {floor} to be ignored"),
+            token,
+        )?;
         ann.release_held(&claim, token).await?;
-        last = token;
+        last_token = token;
     }
     Ok(())
 }
@@ -99,7 +103,7 @@ pub(super) async fn tokens_rise_over_a_restart(lab: &Locks) -> Verdict {
         let (claim, first) = ann.take(&free, ttl).await?;
         ann.release(&claim, first).await?;
         let sent_at = Instant::now();
-        let (_, kept) = ann.take(&held, ttl).await?;
+        let (_, held_token) = ann.take(&held, ttl).await?;
         lab.restart().await?;
 
         let read = async || bob.backend.holder(&held).await;
@@ -107,9 +111,9 @@ pub(super) async fn tokens_rise_over_a_restart(lab: &Locks) -> Verdict {
             .retry_after_restart("`holder`", read, LockError::kind)
             .await?
             .map(|holder| (holder.owner, holder.instance, holder.token));
-        let wanted = Some((ann.owner.clone(), ann.instance, kept));
-        let is_kept = require_eq("the holder after a restart", &holder, &wanted);
-        unless_late(sent_at, ttl, is_kept)?;
+        let wanted = Some((ann.owner.clone(), ann.instance, held_token));
+        let verdict = require_eq("the holder after a restart", &holder, &wanted);
+        unless_late(sent_at, ttl, verdict)?;
 
         let rival = bob.claim(&held, ttl);
         // The store may be in quarantine, and the lease may have expired by now.

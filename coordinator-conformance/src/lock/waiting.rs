@@ -89,6 +89,9 @@ pub(super) async fn served_before<T>(
     tokio::select! {
         biased;
         served = waiting => served,
-        passed = deadline => passed.and(Err(violation(expected, "still waiting"))),
+        expired = deadline => {
+            expired?;
+            Err(violation(expected, "still waiting"))
+        }
     }
 }

@@ -41,7 +41,7 @@ impl Members {
 
 impl<P: ?Sized + 'static> Fleet<'_, P> {
     /// Describes a request for a failure message.
-    fn call(&self, method: &str, id: &MemberId) -> String {
+    fn describe(&self, method: &str, id: &MemberId) -> String {
         format!("`{method}` of {id} in {}", self.group)
     }
 
@@ -51,7 +51,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     }
 
     pub(crate) async fn try_join(&self, join: &Join) -> Result<Joined, Stop> {
-        self.lab.succeeds(&self.call("join", &join.id), self.store.join(join)).await
+        self.lab.succeeds(&self.describe("join", &join.id), self.store.join(join)).await
     }
 
     /// Joins the group, failing the check if the name is taken.
@@ -69,8 +69,10 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
                 Ok((membership, snapshot))
             }
             taken @ Joined::Taken(_) => {
-                let what =
-                    format!("{} (the name is free) to be `Member`", self.call("join", &join.id));
+                let what = format!(
+                    "{} (the name is free) to be `Member`",
+                    self.describe("join", &join.id)
+                );
                 Err(violation(what, taken))
             }
         }
@@ -79,7 +81,8 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     /// Joins with an empty profile.
     pub(crate) async fn join(&self, id: &str, ttl: Duration) -> Result<Membership, Stop> {
         let request = self.request(id, ttl);
-        Ok(self.enter(&request).await?.0)
+        let (membership, _) = self.enter(&request).await?;
+        Ok(membership)
     }
 
     /// Retries joining until the name is free.
@@ -98,7 +101,8 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
             })
             .await?;
         // Repeating the request returns the same incarnation.
-        Ok(self.enter(&request).await?.0)
+        let (membership, _) = self.enter(&request).await?;
+        Ok(membership)
     }
 
     /// Builds an incarnation's next heartbeat.
@@ -118,7 +122,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         heartbeat: &Heartbeat,
     ) -> Result<HeartbeatOutcome, Stop> {
         let call = self.store.heartbeat(heartbeat);
-        self.lab.succeeds(&self.call("heartbeat", &heartbeat.id), call).await
+        self.lab.succeeds(&self.describe("heartbeat", &heartbeat.id), call).await
     }
 
     /// Sends a heartbeat and returns the snapshot, if any. Fails the check if the incarnation is no
@@ -127,7 +131,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         match self.try_heartbeat(heartbeat).await? {
             HeartbeatOutcome::Alive { news, .. } => Ok(news),
             ended @ (HeartbeatOutcome::Expired | HeartbeatOutcome::Evicted) => Err(violation(
-                format!("{} to be `Alive`", self.call("heartbeat", &heartbeat.id)),
+                format!("{} to be `Alive`", self.describe("heartbeat", &heartbeat.id)),
                 ended,
             )),
         }
@@ -147,7 +151,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         why: &str,
     ) -> Verdict {
         let response = self.try_heartbeat(&self.next_beat(membership)).await?;
-        let what = self.call("heartbeat", &membership.id);
+        let what = self.describe("heartbeat", &membership.id);
         require_eq(&format!("{what} ({why})"), &response, &wanted)
     }
 
@@ -158,7 +162,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         why: &str,
     ) -> Verdict {
         let call = self.store.leave(&self.group, &membership.id, membership.incarnation);
-        let what = self.call("leave", &membership.id);
+        let what = self.describe("leave", &membership.id);
         let response = self.lab.succeeds(&what, call).await?;
         require_eq(&format!("{what} ({why})"), &response, &wanted)
     }
@@ -173,7 +177,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         incarnation: Incarnation,
     ) -> Result<Eviction, Stop> {
         let call = self.store.evict(&self.group, id, incarnation);
-        self.lab.succeeds(&self.call("evict", id), call).await
+        self.lab.succeeds(&self.describe("evict", id), call).await
     }
 
     pub(crate) async fn evict_is(
@@ -184,7 +188,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         why: &str,
     ) -> Verdict {
         let response = self.evict(id, incarnation).await?;
-        let what = self.call("evict", id);
+        let what = self.describe("evict", id);
         require_eq(&format!("{what} ({why})"), &response, &wanted)
     }
 

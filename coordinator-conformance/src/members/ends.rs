@@ -9,7 +9,7 @@ use coordinator_core::{
 use tokio::time::{Instant, sleep};
 
 use super::client::Members;
-use super::joins::is_tombstone;
+use super::joins::require_tombstone;
 use crate::lab::{Observation, SHORT, observed_within, until};
 use crate::report::{Verdict, require, require_eq, violation};
 use crate::timing::lasts;
@@ -18,12 +18,12 @@ pub(super) async fn leaving_ends_a_life_at_once(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
     let other = lab.fleet().await?;
     let membership = fleet.join("ann", lab.long()).await?;
-    let stays = fleet.join("bob", lab.long()).await?;
+    let bob = fleet.join("bob", lab.long()).await?;
     fleet.leave(&membership).await?;
-    is_tombstone(&other.snapshot().await?, &membership, EndReason::Left)?;
+    require_tombstone(&other.snapshot().await?, &membership, EndReason::Left)?;
     fleet.beat_is(&membership, HeartbeatOutcome::Expired, "it has left").await?;
-    is_tombstone(&other.snapshot().await?, &membership, EndReason::Left)?;
-    other.require_live(&stays, "after another member left").await?;
+    require_tombstone(&other.snapshot().await?, &membership, EndReason::Left)?;
+    other.require_live(&bob, "after another member left").await?;
     let next = other.join("ann", lab.long()).await?;
     other.require_live(&next, "after rejoining").await
 }
@@ -79,7 +79,7 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
             let state = fleet.state(&membership).await?;
             require_eq("the state after the last TTL", &state, &MemberState::Due)?;
             fleet.join(&id, lab.long()).await?;
-            is_tombstone(&fleet.snapshot().await?, &membership, EndReason::Evicted)?;
+            require_tombstone(&fleet.snapshot().await?, &membership, EndReason::Evicted)?;
             Ok(observation)
         })
     })
@@ -88,9 +88,9 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
 
 pub(super) async fn a_missing_record_is_entered_as_evicted(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let known = fleet.join("bob", lab.long()).await?;
+    let bob = fleet.join("bob", lab.long()).await?;
     let id = MemberId::from("ann");
-    let incarnation = known.incarnation;
+    let incarnation = bob.incarnation;
     let max_ttl = lab.settings().max_ttl;
     let sent_at = Instant::now();
     fleet.evict_is(&id, incarnation, Eviction::Entered, "there is no record").await?;
@@ -126,7 +126,7 @@ pub(super) async fn evicting_the_ended_changes_nothing(lab: &Members) -> Verdict
     fleet.leave(&membership).await?;
     let before = fleet.versions().await?;
     fleet.evict_is(&membership.id, membership.incarnation, Eviction::Ended, "it has left").await?;
-    is_tombstone(&fleet.snapshot().await?, &membership, EndReason::Left)?;
+    require_tombstone(&fleet.snapshot().await?, &membership, EndReason::Left)?;
     require_eq("the versions", &fleet.versions().await?, &before)?;
     let next = fleet.join("ann", lab.long()).await?;
     fleet.evict_is(&membership.id, membership.incarnation, Eviction::Ended, "it has left").await?;
@@ -138,7 +138,7 @@ pub(super) async fn tombstones_are_kept(lab: &Members) -> Verdict {
     let membership = fleet.join("ann", lab.long()).await?;
     let sent_at = Instant::now();
     fleet.leave(&membership).await?;
-    let left = Instant::now();
+    let left_at = Instant::now();
     let waits = if lab.settings().virtual_time {
         [Duration::from_secs(1), TOMBSTONE_RETENTION / 2, TOMBSTONE_RETENTION * 99 / 100]
     } else {
@@ -147,22 +147,22 @@ pub(super) async fn tombstones_are_kept(lab: &Members) -> Verdict {
         [Duration::from_millis(1), Duration::from_millis(50), Duration::from_millis(200)]
     };
     for wait in waits {
-        until(left, wait).await;
+        until(left_at, wait).await;
         // Other members that join and leave must not displace the tombstone.
-        let passer = fleet.join("bob", lab.long()).await?;
-        fleet.leave(&passer).await?;
-        let reported = left.elapsed();
+        let bob = fleet.join("bob", lab.long()).await?;
+        fleet.leave(&bob).await?;
+        let elapsed = left_at.elapsed();
         let state = fleet.state(&membership).await?;
         let MemberState::Ended { ago, .. } = state else {
             return Err(violation("a tombstone", state));
         };
         // Allow 1% for clock drift.
-        let slack = reported / 100 + Duration::from_millis(1);
-        let least = reported.saturating_sub(slack);
-        let most = sent_at.elapsed() + slack;
+        let slack = elapsed / 100 + Duration::from_millis(1);
+        let min_age = elapsed.saturating_sub(slack);
+        let max_age = sent_at.elapsed() + slack;
         require(
-            (least..=most).contains(&ago),
-            format!("an incarnation that ended between {least:?} and {most:?} ago"),
+            (min_age..=max_age).contains(&ago),
+            format!("an incarnation that ended between {min_age:?} and {max_age:?} ago"),
             ago,
         )?;
     }
@@ -177,7 +177,7 @@ pub(super) async fn expiries_are_counted(lab: &Members) -> Verdict {
     for count in 1..=3 {
         fleet.wait_for_expiry(&old).await?;
         let next = fleet.join("ann", SHORT).await?;
-        counts(&fleet.state(&old).await?, count)?;
+        require_expiry_count(&fleet.state(&old).await?, count)?;
         old = next;
     }
     if lab.settings().virtual_time {
@@ -186,12 +186,12 @@ pub(super) async fn expiries_are_counted(lab: &Members) -> Verdict {
         let alone = fleet.join("ann", SHORT).await?;
         sleep(Duration::from_secs(601)).await;
         fleet.join("ann", SHORT).await?;
-        counts(&fleet.state(&alone).await?, 1)?;
+        require_expiry_count(&fleet.state(&alone).await?, 1)?;
     }
     Ok(())
 }
 
-fn counts(state: &MemberState, wanted: u32) -> Verdict {
+fn require_expiry_count(state: &MemberState, wanted: u32) -> Verdict {
     let counted = matches!(
         state,
         MemberState::Ended { reason: EndReason::Expired, flaps, .. } if *flaps == wanted

@@ -9,27 +9,27 @@ use crate::report::{Verdict, require, require_eq, violation};
 use crate::timing::follows_the_clock;
 
 /// Requires that the incarnation increased and is below [`NUMBER_LIMIT`].
-pub(super) fn require_increase(over: &str, before: Incarnation, after: Incarnation) -> Verdict {
+pub(super) fn require_increase(event: &str, before: Incarnation, after: Incarnation) -> Verdict {
     require(
         after > before && after.get() < NUMBER_LIMIT,
-        format!("an incarnation above {before} and below {NUMBER_LIMIT} after {over}"),
+        format!("an incarnation above {before} and below {NUMBER_LIMIT} after {event}"),
         after,
     )
 }
 
 pub(super) async fn incarnations_rise(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let mut last = Incarnation::new(0);
+    let mut previous = Incarnation::new(0);
     for _ in 0..4 {
         let membership = fleet.join("ann", lab.long()).await?;
-        require_increase("a leave", last, membership.incarnation)?;
+        require_increase("a leave", previous, membership.incarnation)?;
         fleet.leave(&membership).await?;
-        last = membership.incarnation;
+        previous = membership.incarnation;
     }
     for _ in 0..2 {
         let membership = fleet.join_after("ann", SHORT, SHORT).await?;
-        require_increase("an expiry", last, membership.incarnation)?;
-        last = membership.incarnation;
+        require_increase("an expiry", previous, membership.incarnation)?;
+        previous = membership.incarnation;
     }
     Ok(())
 }
@@ -84,11 +84,11 @@ pub(super) async fn of_many_that_join_under_one_name_one_does(lab: &Members) -> 
     }
     for round in 0..5 {
         let name = format!("ann-{round}");
-        let call = fleets.iter().map(|fleet| async {
+        let joins = fleets.iter().map(|fleet| async {
             let request = fleet.request(&name, lab.long());
             Ok((request.instance, fleet.try_join(&request).await?))
         });
-        let responses = join_all(call).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let responses = join_all(joins).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         let joined: Vec<_> = responses
             .iter()
             .filter(|(_, response)| matches!(response, Joined::Member { .. }))
@@ -149,15 +149,15 @@ pub(super) async fn a_due_name_is_free_and_leaves_a_tombstone(lab: &Members) -> 
         require_increase("an expiry", old.incarnation, new.incarnation)?;
         let live = snapshot.live().filter(|member| member.id == new.id).count();
         require_eq(&format!("the number of live members named {id}"), &live, &1)?;
-        is_tombstone(&snapshot, &old, EndReason::Expired)?;
-        is_tombstone(&fleet.snapshot().await?, &old, EndReason::Expired)?;
+        require_tombstone(&snapshot, &old, EndReason::Expired)?;
+        require_tombstone(&fleet.snapshot().await?, &old, EndReason::Expired)?;
         fleet.require_live(&new, "right after joining").await?;
     }
     Ok(())
 }
 
 /// Requires that the snapshot contains a tombstone for this incarnation with the given reason.
-pub(crate) fn is_tombstone(
+pub(crate) fn require_tombstone(
     snapshot: &Snapshot,
     membership: &Membership,
     wanted: EndReason,

@@ -62,15 +62,20 @@ pub(super) async fn connections_name_their_store(lab: &Members) -> Verdict {
         lab.connect().await?.store(),
         lab.connect_elsewhere().await?.store(),
     ];
+    let [first, second, other_namespace] = &ids;
     require(
-        ids[0] == ids[1] && ids[0] != ids[2],
+        first == second && first != other_namespace,
         "the same store ID for both connections to a namespace, and a different ID in \
          another namespace",
         ids,
     )
 }
 
-async fn is_rejected<P: ?Sized + 'static>(fleet: &Fleet<'_, P>, join: &Join, why: &str) -> Verdict {
+async fn require_rejected<P: ?Sized + 'static>(
+    fleet: &Fleet<'_, P>,
+    join: &Join,
+    why: &str,
+) -> Verdict {
     let what = format!("`join` ({why})");
     let call = fleet.store.join(join);
     fleet.lab.rejected(&what, call, MembershipError::kind).await
@@ -81,10 +86,10 @@ pub(super) async fn a_malformed_name_is_rejected(lab: &Members) -> Verdict {
     let too_long = "x".repeat(MAX_NAME_BYTES + 1);
     for name in ["", too_long.as_str()] {
         let why = format!("name is {} bytes", name.len());
-        is_rejected(&fleet, &fleet.request(name, lab.long()), &why).await?;
+        require_rejected(&fleet, &fleet.request(name, lab.long()), &why).await?;
         let mut join = fleet.request("ann", lab.long());
         join.group = name.into();
-        is_rejected(&fleet, &join, &format!("group {why}")).await?;
+        require_rejected(&fleet, &join, &format!("group {why}")).await?;
     }
     require_eq("the members", &fleet.snapshot().await?.members, &Vec::new())?;
     fleet.join("ann", lab.long()).await?;
@@ -97,7 +102,7 @@ pub(super) async fn a_ttl_out_of_bounds_is_rejected(lab: &Members) -> Verdict {
     let membership = fleet.join("bob", lab.long()).await?;
     for ttl in [Duration::ZERO, longest + Duration::from_millis(1), longest * 100] {
         let why = format!("the TTL is {ttl:?}; the limit is {longest:?}");
-        is_rejected(&fleet, &fleet.request("ann", ttl), &why).await?;
+        require_rejected(&fleet, &fleet.request("ann", ttl), &why).await?;
         let mut beat = fleet.next_beat(&membership);
         beat.ttl = ttl;
         let call = fleet.store.heartbeat(&beat);
@@ -110,7 +115,7 @@ pub(super) async fn a_ttl_out_of_bounds_is_rejected(lab: &Members) -> Verdict {
 }
 
 /// Builds a profile with `bytes` bytes of metadata.
-fn heavy(bytes: usize) -> Profile {
+fn profile_with_metadata(bytes: usize) -> Profile {
     let mut profile = Profile::new();
     let value = "é".repeat((bytes - 4) / 2);
     profile.metadata.insert("k".into(), "x".repeat(bytes - 2 - value.len()));
@@ -121,13 +126,13 @@ fn heavy(bytes: usize) -> Profile {
 pub(super) async fn too_much_metadata_is_rejected(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
     let mut join = fleet.request("ann", lab.long());
-    join.profile = heavy(MAX_METADATA_BYTES + 1);
-    is_rejected(&fleet, &join, "there is too much metadata").await?;
-    join.profile = heavy(MAX_METADATA_BYTES);
+    join.profile = profile_with_metadata(MAX_METADATA_BYTES + 1);
+    require_rejected(&fleet, &join, "there is too much metadata").await?;
+    join.profile = profile_with_metadata(MAX_METADATA_BYTES);
     let (membership, _) = fleet.enter(&join).await?;
     require_eq("the metadata", &fleet.record(&membership).await?.profile, &join.profile)?;
     let mut beat = fleet.next_beat(&membership);
-    beat.profile = Some(heavy(MAX_METADATA_BYTES + 1));
+    beat.profile = Some(profile_with_metadata(MAX_METADATA_BYTES + 1));
     let call = fleet.store.heartbeat(&beat);
     let what = "heartbeat with too much metadata";
     lab.rejected(what, call, MembershipError::kind).await?;
@@ -144,7 +149,7 @@ pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
     // Check whether the store accepts the long TTL because the fixture might not use `max_ttl_for`.
     let trial = Join::new("trial".into(), "ann".into(), lab.instance(), LONG_MAX_TTL);
     let accepted = lab.within("`join` with a long TTL", fleet.store.join(&trial)).await?;
-    let ttl = accepted.map_or(lab.settings().max_ttl, |_| LONG_MAX_TTL);
+    let ttl = if accepted.is_ok() { LONG_MAX_TTL } else { lab.settings().max_ttl };
     let begun = Instant::now();
     let in_time = || match observed_within(begun, ttl) {
         Observation::InTime => Ok(()),

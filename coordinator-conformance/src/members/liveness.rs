@@ -119,7 +119,7 @@ pub(super) async fn a_heartbeat_prolongs_to_a_whole_ttl(lab: &Members) -> Verdic
             let membership = fleet.join(&id, ttl).await?;
             for _ in 0..2 {
                 until(sent_at, ttl / 2).await;
-                let again = Instant::now();
+                let heartbeat_sent_at = Instant::now();
                 let response = fleet.try_heartbeat(&fleet.next_beat(&membership)).await?;
                 if observed_within(sent_at, ttl) == Observation::TooLate {
                     return Ok(Observation::TooLate);
@@ -128,7 +128,7 @@ pub(super) async fn a_heartbeat_prolongs_to_a_whole_ttl(lab: &Members) -> Verdic
                 let what =
                     format!("`heartbeat` of {id} to be `Alive` for the whole TTL of {ttl:?}");
                 require(alive, what, response)?;
-                sent_at = again;
+                sent_at = heartbeat_sent_at;
             }
             still_live(fleet, (&membership.id, membership.incarnation), sent_at, ttl).await
         })
@@ -165,7 +165,7 @@ pub(super) async fn an_expired_member_is_never_revived(lab: &Members) -> Verdict
     let cases = [Late::Heartbeat, Late::Leave, Late::Join]
         .into_iter()
         .flat_map(|late| [(TtlFrom::Join, late), (TtlFrom::Heartbeat, late)]);
-    join_all(cases.map(|(from, late)| is_refused_after_expiry(&fleet, from, late)))
+    join_all(cases.map(|(from, late)| require_refusal_after_expiry(&fleet, from, late)))
         .await
         .into_iter()
         .collect()
@@ -188,7 +188,7 @@ enum Late {
 
 /// Sends the request just after expiry. Uses a separate group so that no other request can trigger
 /// lazy cleanup.
-async fn is_refused_after_expiry<P: ?Sized + 'static>(
+async fn require_refusal_after_expiry<P: ?Sized + 'static>(
     connection: &Fleet<'_, P>,
     from: TtlFrom,
     late: Late,

@@ -91,7 +91,7 @@ pub(super) async fn a_store_that_forgot_ends_nobody_at_first(lab: &Members) -> V
         lab.forget().await?;
         let silent = fleet.join("bob", SHORT).await?;
         fleet.wait_for_expiry(&silent).await?;
-        not_ended(&fleet, &silent).await?;
+        require_not_ended(&fleet, &silent).await?;
         // The store may allow another instance to join under this name, but it must not turn the
         // old incarnation into a tombstone.
         let rival = fleet.request("bob", SHORT);
@@ -101,14 +101,14 @@ pub(super) async fn a_store_that_forgot_ends_nobody_at_first(lab: &Members) -> V
                 if matches!(MembershipError::kind(&error), ErrorKind::Quarantined { .. }) => {}
             Err(other) => return Err(violation("`Member`, `Taken` or `Quarantined`", other)),
         }
-        not_ended(&fleet, &silent).await?;
+        require_not_ended(&fleet, &silent).await?;
         fleet.join_after("bob", SHORT, lab.settings().max_ttl * 2).await?;
         Ok(())
     })
     .await
 }
 
-async fn not_ended<P: ?Sized + 'static>(
+async fn require_not_ended<P: ?Sized + 'static>(
     fleet: &Fleet<'_, P>,
     membership: &Membership,
 ) -> Result<(), Stop> {

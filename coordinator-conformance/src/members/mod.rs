@@ -13,7 +13,7 @@ mod versions;
 
 use coordinator_core::MembershipStore;
 
-pub(crate) use joins::is_tombstone;
+pub(crate) use joins::require_tombstone;
 
 /// Lists each check's name, coverage and description. The table and the tests are generated from
 /// this list.

@@ -12,15 +12,15 @@ use tokio::time::{Instant, sleep};
 use super::client::{Fleet, Members, Membership};
 use super::heartbeats::report;
 use crate::random::Random;
-use crate::report::{Verdict, require, violation};
+use crate::report::{Verdict, recent_steps, require, violation};
 
 const STEPS: usize = 250;
 const NAMES: [&str; 3] = ["ann", "bob", "cid"];
 
 /// The expected state of one member name.
 #[derive(Debug, Default)]
-struct Name {
-    last: Incarnation,
+struct NameState {
+    last_incarnation: Incarnation,
     /// The newest incarnation's join request and stored state.
     membership: Option<(Join, Kept)>,
 }
@@ -36,7 +36,7 @@ struct Kept {
 
 struct Run<'a> {
     fleet: Fleet<'a, dyn MembershipStore>,
-    names: BTreeMap<&'static str, Name>,
+    names: BTreeMap<&'static str, NameState>,
     /// All incarnations created so far. The test also sends heartbeats and leave requests for the
     /// old ones.
     memberships: Vec<Membership>,
@@ -89,13 +89,12 @@ impl Run<'_> {
 
     /// Returns whether an incarnation is still live. The result is exact because expiry is only
     /// tested in virtual time.
-    fn lasts(&self, membership: &Kept) -> bool {
+    fn is_live(&self, membership: &Kept) -> bool {
         !self.in_virtual_time() || membership.until > Instant::now()
     }
 
-    fn differs(&self, wanted: &str, seen: impl Debug) -> Verdict {
-        let from = self.log.len().saturating_sub(12);
-        let history = self.log[from..].join("; ");
+    fn mismatch(&self, wanted: &str, seen: impl Debug) -> Verdict {
+        let history = recent_steps(&self.log);
         Err(violation(format!("{wanted}, after: {history}"), seen))
     }
 
@@ -118,7 +117,9 @@ impl Run<'_> {
         let name = NAMES[self.random.below(NAMES.len())];
         let kept = self.names.get(name).and_then(|name| name.membership.clone());
         match kept {
-            Some((join, membership)) if self.lasts(&membership) => self.try_join(name, join).await,
+            Some((join, membership)) if self.is_live(&membership) => {
+                self.try_join(name, join).await
+            }
             // The incarnation has ended, so resending its join request would count as a new join
             // instead of a retry.
             Some(_) | None => Ok(()),
@@ -129,20 +130,20 @@ impl Run<'_> {
         let sent_at = Instant::now();
         let response = self.fleet.try_join(&join).await?;
         self.log.push(format!("{name} joins as {}: {}", join.instance, describe(&response)));
-        let known = self.names.entry(name).or_default();
-        let last = known.last;
-        let membership = known.membership.clone();
-        match (response, membership.filter(|(_, membership)| self.lasts(membership))) {
+        let state = self.names.entry(name).or_default();
+        let last_incarnation = state.last_incarnation;
+        let membership = state.membership.clone();
+        match (response, membership.filter(|(_, membership)| self.is_live(membership))) {
             (Joined::Member { incarnation, .. }, None) => {
-                let wanted = format!("an incarnation above {last}");
-                require(incarnation > last, wanted, incarnation)?;
-                self.begin(name, join, incarnation, sent_at).await
+                let wanted = format!("an incarnation above {last_incarnation}");
+                require(incarnation > last_incarnation, wanted, incarnation)?;
+                self.record_join(name, join, incarnation, sent_at).await
             }
             (Joined::Member { incarnation, snapshot, .. }, Some((first, membership)))
                 if first.instance == join.instance && incarnation == membership.incarnation =>
             {
                 let record = snapshot.get(&join.id, incarnation);
-                self.joined_again(name, sent_at, record.map(|record| record.state), join.ttl)
+                self.check_repeated_join(name, sent_at, record.map(|record| record.state), join.ttl)
             }
             (Joined::Taken(incumbent), Some((first, membership)))
                 if first.instance != join.instance
@@ -151,13 +152,13 @@ impl Run<'_> {
                 Ok(())
             }
             (response, membership) => {
-                self.differs(&format!("a result consistent with {membership:?}"), response)
+                self.mismatch(&format!("a result consistent with {membership:?}"), response)
             }
         }
     }
 
     /// A repeated join may or may not extend the TTL, but the state that it reports must be accurate.
-    fn joined_again(
+    fn check_repeated_join(
         &mut self,
         name: &'static str,
         sent_at: Instant,
@@ -165,23 +166,23 @@ impl Run<'_> {
         ttl: Duration,
     ) -> Verdict {
         let Some(MemberState::Live { expires_in, .. }) = state else {
-            return self.differs("the member to be live in its own join response", state);
+            return self.mismatch("the member to be live in its own join response", state);
         };
-        let exact = self.in_virtual_time();
+        let is_expiry_exact = self.in_virtual_time();
         let Some((_, membership)) =
             self.names.get_mut(name).and_then(|name| name.membership.as_mut())
         else {
             return Ok(());
         };
         let until = sent_at + expires_in;
-        if exact && until != membership.until && until != sent_at + ttl {
-            return self.differs("the expiry to be unchanged or one TTL from now", expires_in);
+        if is_expiry_exact && until != membership.until && until != sent_at + ttl {
+            return self.mismatch("the expiry to be unchanged or one TTL from now", expires_in);
         }
         membership.until = until;
         Ok(())
     }
 
-    async fn begin(
+    async fn record_join(
         &mut self,
         name: &'static str,
         join: Join,
@@ -192,17 +193,17 @@ impl Run<'_> {
         let (membership, _) = self.fleet.enter(&join).await?;
         self.memberships.push(membership);
         let kept = Kept { incarnation, beat: 0, seen: 0, until: sent_at + join.ttl };
-        let known = self.names.entry(name).or_default();
-        known.last = incarnation;
-        known.membership = Some((join, kept));
+        let state = self.names.entry(name).or_default();
+        state.last_incarnation = incarnation;
+        state.membership = Some((join, kept));
         Ok(())
     }
 
     /// Returns the stored incarnation if it matches and has not expired.
-    fn kept(&self, id: &MemberId, incarnation: Incarnation) -> Option<Kept> {
-        let known = self.names.get(id.as_str())?;
-        let (_, membership) = known.membership.as_ref()?;
-        (membership.incarnation == incarnation && self.lasts(membership))
+    fn live_record(&self, id: &MemberId, incarnation: Incarnation) -> Option<Kept> {
+        let state = self.names.get(id.as_str())?;
+        let (_, membership) = state.membership.as_ref()?;
+        (membership.incarnation == incarnation && self.is_live(membership))
             .then(|| membership.clone())
     }
 
@@ -226,26 +227,26 @@ impl Run<'_> {
             beat.id, beat.incarnation, beat.beat
         ));
 
-        let Some(mut kept) = self.kept(&beat.id, beat.incarnation) else {
+        let Some(mut record) = self.live_record(&beat.id, beat.incarnation) else {
             return match response {
                 HeartbeatOutcome::Expired => Ok(()),
                 HeartbeatOutcome::Alive { .. } | HeartbeatOutcome::Evicted => {
-                    self.differs("`Expired`", response)
+                    self.mismatch("`Expired`", response)
                 }
             };
         };
         if !alive {
-            return self.differs("`Alive`", response);
+            return self.mismatch("`Alive`", response);
         }
-        if beat.beat > kept.beat {
-            kept.beat = beat.beat;
-            kept.seen = kept.seen.max(seen);
-            kept.until = sent_at + beat.ttl;
+        if beat.beat > record.beat {
+            record.beat = beat.beat;
+            record.seen = record.seen.max(seen);
+            record.until = sent_at + beat.ttl;
         }
-        let known = self.names.values_mut().filter_map(|name| name.membership.as_mut());
-        for (join, membership) in known {
+        let memberships = self.names.values_mut().filter_map(|name| name.membership.as_mut());
+        for (join, membership) in memberships {
             if join.id == beat.id {
-                *membership = kept.clone();
+                *membership = record.clone();
             }
         }
         Ok(())
@@ -261,13 +262,13 @@ impl Run<'_> {
         let call = self.fleet.store.leave(&self.fleet.group, &id, incarnation);
         let response = self.fleet.lab.succeeds("leave", call).await?;
         self.log.push(format!("{id} {incarnation} leaves: {response:?}"));
-        let lasts = self.kept(&id, incarnation).is_some();
-        let wanted = if lasts { Leave::Left } else { Leave::NotLive };
+        let is_live = self.live_record(&id, incarnation).is_some();
+        let wanted = if is_live { Leave::Left } else { Leave::NotLive };
         if response != wanted {
-            return self.differs(&format!("{wanted:?}"), response);
+            return self.mismatch(&format!("{wanted:?}"), response);
         }
-        if lasts && let Some(known) = self.names.get_mut(id.as_str()) {
-            known.membership = None;
+        if is_live && let Some(state) = self.names.get_mut(id.as_str()) {
+            state.membership = None;
         }
         Ok(())
     }
@@ -278,7 +279,7 @@ impl Run<'_> {
         let reported: BTreeMap<_, _> = snapshot
             .live()
             .map(|member| {
-                let seen = member.report.values().map(|kept| kept.seen.get()).max();
+                let seen = member.report.values().map(|report| report.seen.get()).max();
                 (member.id.clone(), (member.incarnation, seen.unwrap_or(0)))
             })
             .collect();
@@ -286,14 +287,14 @@ impl Run<'_> {
             .names
             .values()
             .filter_map(|name| name.membership.as_ref())
-            .filter(|(_, membership)| self.lasts(membership))
+            .filter(|(_, membership)| self.is_live(membership))
             .map(|(join, membership)| (join.id.clone(), (membership.incarnation, membership.seen)))
             .collect();
         self.log.push(format!("{} live", reported.len()));
         if reported == wanted {
             return Ok(());
         }
-        self.differs(&format!("the live members to be {wanted:?}"), reported)
+        self.mismatch(&format!("the live members to be {wanted:?}"), reported)
     }
 }
 

@@ -9,14 +9,14 @@ use crate::probe::poll_times;
 use crate::report::{Stop, Verdict, require, require_eq};
 
 /// Requires that the membership version increased and the report version did not.
-async fn members_grew<P: ?Sized + 'static>(
+async fn require_membership_change<P: ?Sized + 'static>(
     fleet: &Fleet<'_, P>,
-    by: &str,
+    event: &str,
     before: &mut Versions,
 ) -> Verdict {
     let after = fleet.versions().await?;
     let grew = after.members > before.members && after.reports == before.reports;
-    let wanted = format!("{by} to increase only the membership version in {before:?}");
+    let wanted = format!("{event} to increase only the membership version in {before:?}");
     require(grew, wanted, after)?;
     *before = after;
     Ok(())
@@ -35,26 +35,26 @@ pub(super) async fn versions_grow_with_each_change(lab: &Members) -> Verdict {
     )?;
 
     let bob = fleet.join("bob", lab.long()).await?;
-    members_grew(&fleet, "a join", &mut known).await?;
+    require_membership_change(&fleet, "a join", &mut known).await?;
 
     let mut beat = fleet.next_beat(&ann);
     let mut profile = Profile::new();
     profile.weight = 5;
     beat.profile = Some(profile.clone());
     fleet.send(&beat).await?;
-    members_grew(&fleet, "a profile change", &mut known).await?;
+    require_membership_change(&fleet, "a profile change", &mut known).await?;
     require_eq("the new profile", &fleet.record(&ann).await?.profile, &profile)?;
 
     fleet.leave(&ann).await?;
-    members_grew(&fleet, "a leave", &mut known).await?;
+    require_membership_change(&fleet, "a leave", &mut known).await?;
     fleet.evict_is(&bob.id, bob.incarnation, Eviction::Marked, "it is live").await?;
-    members_grew(&fleet, "an eviction", &mut known).await?;
+    require_membership_change(&fleet, "an eviction", &mut known).await?;
 
     let silent = fleet.join("cid", SHORT).await?;
     fleet.wait_for_expiry(&silent).await?;
     known = fleet.versions().await?;
     fleet.join("cid", lab.long()).await?;
-    members_grew(&fleet, "a tombstone and a join", &mut known).await
+    require_membership_change(&fleet, "a tombstone and a join", &mut known).await
 }
 
 pub(super) async fn versions_rest_without_changes(lab: &Members) -> Verdict {

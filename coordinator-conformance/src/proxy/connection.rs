@@ -60,28 +60,24 @@ impl Connection {
     /// Forwards data until both directions are closed, either by the peers or by a command.
     pub(super) async fn serve(mut self, client: TcpStream) {
         let mut sides = Sides { client: Some(client), server: None, is_silent: false };
-        let reached = self.network.reach_server();
-        tokio::pin!(reached);
-        let command = tokio::select! {
+        let connect = self.network.reach_server();
+        tokio::pin!(connect);
+        tokio::select! {
             biased;
-            server = &mut reached => {
-                sides.server = server.ok();
-                None
-            }
+            server = &mut connect => match server {
+                Ok(server) => sides.server = Some(server),
+                Err(_) => sides.reset(),
+            },
             command = self.close_commands.recv() => {
                 // The server may already have accepted the connection. If so, the server side must
                 // be closed too. Silencing doesn't wait for that, which would prolong an outage.
-                if command.as_ref().is_none_or(|command| !matches!(command.cut, Cut::Silence)) {
-                    let server = timeout(CONNECT_TIMEOUT, reached).await;
+                let is_silence = matches!(command, Some(CloseCommand { cut: Cut::Silence, .. }));
+                if !is_silence {
+                    let server = timeout(CONNECT_TIMEOUT, connect).await;
                     sides.server = server.ok().and_then(Result::ok);
                 }
-                Some(command)
+                sides.execute(command).await;
             }
-        };
-        match command {
-            Some(command) => sides.execute(command).await,
-            None if sides.server.is_none() => sides.reset(),
-            None => {}
         }
 
         while sides.client.is_some() || sides.server.is_some() {

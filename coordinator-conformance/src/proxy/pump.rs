@@ -18,7 +18,7 @@ const CHUNK: usize = 16 * 1024;
 /// The maximum number of bytes in flight before the sender sees backpressure.
 const MAX_IN_FLIGHT: usize = 4 * 1024 * 1024;
 /// The number of chunks per second when throttling.
-const PIECES: u64 = 50;
+const CHUNKS_PER_SECOND: u64 = 50;
 
 /// The connection was reset, so the other side must be reset too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,13 +34,13 @@ enum End {
 /// Data read from the sender but not yet delivered.
 struct InFlight {
     mode: Mode,
-    pieces: VecDeque<(Instant, Vec<u8>)>,
+    chunks: VecDeque<(Instant, Vec<u8>)>,
     bytes: usize,
     end: Option<End>,
     /// Bytes read since the mode was set.
-    taken: u64,
+    bytes_read: u64,
     /// When the last queued chunk is due for delivery.
-    last: Instant,
+    last_due: Instant,
 }
 
 /// An event in the forwarding loop.
@@ -62,7 +62,7 @@ pub(super) async fn pump(
     let mut buffer = vec![0; CHUNK];
     let mut receiver_gone = false;
     loop {
-        if let Some(end) = in_flight.end_is_due() {
+        if let Some(end) = in_flight.due_end() {
             if end == End::Reset {
                 return Err(Broken);
             }
@@ -71,19 +71,23 @@ pub(super) async fn pump(
             return Ok(());
         }
         match next(&in_flight, &mut mode, &mut from, &mut buffer).await {
-            Next::Changed => in_flight.set(*mode.borrow_and_update()),
-            Next::Read(count) => in_flight.take(&buffer[..count]),
+            Next::Changed => in_flight.set_mode(*mode.borrow_and_update()),
+            Next::Read(count) => in_flight.enqueue(&buffer[..count]),
             Next::Ended(end) => in_flight.finish(end),
             Next::Due => {
-                let Some(piece) = in_flight.deliver() else {
+                let Some(chunk) = in_flight.deliver() else {
                     continue;
                 };
                 // Drop the data if the receiver has disconnected. The sender finds out through the
                 // other direction, which may be paused.
-                receiver_gone = receiver_gone || to.write_all(&piece).await.is_err();
-                if !receiver_gone {
-                    channel.passed.fetch_add(piece.len() as u64, Ordering::Relaxed);
-                    channel.writes.fetch_add(u64::from(!piece.is_empty()), Ordering::Relaxed);
+                if receiver_gone {
+                    continue;
+                }
+                if to.write_all(&chunk).await.is_err() {
+                    receiver_gone = true;
+                } else if !chunk.is_empty() {
+                    channel.passed.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+                    channel.writes.fetch_add(1, Ordering::Relaxed);
                 }
             }
         }
@@ -126,12 +130,19 @@ async fn next(
 
 impl InFlight {
     fn new(mode: Mode) -> Self {
-        Self { mode, pieces: VecDeque::new(), bytes: 0, end: None, taken: 0, last: Instant::now() }
+        Self {
+            mode,
+            chunks: VecDeque::new(),
+            bytes: 0,
+            end: None,
+            bytes_read: 0,
+            last_due: Instant::now(),
+        }
     }
 
-    fn set(&mut self, mode: Mode) {
+    fn set_mode(&mut self, mode: Mode) {
         self.mode = mode;
-        self.taken = 0;
+        self.bytes_read = 0;
     }
 
     /// Returns the number of bytes that may be read now.
@@ -139,30 +150,32 @@ impl InFlight {
         if self.end.is_some() || self.mode == Mode::Hold {
             return 0;
         }
-        let most = match self.mode {
-            Mode::Throttle(rate) => usize::try_from(rate / PIECES).unwrap_or(CHUNK).max(1),
+        let limit = match self.mode {
+            Mode::Throttle(rate) => {
+                usize::try_from(rate / CHUNKS_PER_SECOND).unwrap_or(CHUNK).max(1)
+            }
             _ => CHUNK,
         };
-        most.min(CHUNK).min(MAX_IN_FLIGHT.saturating_sub(self.bytes))
+        limit.min(CHUNK).min(MAX_IN_FLIGHT.saturating_sub(self.bytes))
     }
 
     /// Queues bytes from the sender, according to the mode.
-    fn take(&mut self, sent: &[u8]) {
+    fn enqueue(&mut self, sent: &[u8]) {
         let now = Instant::now();
-        let before = self.taken;
-        self.taken += sent.len() as u64;
+        let before = self.bytes_read;
+        self.bytes_read += sent.len() as u64;
         let (sent, wait) = match self.mode {
             Mode::Lose => return,
             Mode::Pass | Mode::Hold => (sent, Duration::ZERO),
             Mode::Delay(delay) => (sent, delay),
-            Mode::Throttle(rate) => (sent, self.behind(now) + transfer_time(sent.len(), rate)),
+            Mode::Throttle(rate) => (sent, self.backlog(now) + transfer_time(sent.len(), rate)),
             Mode::CutAfter(limit) => {
-                (self.until(sent, limit - cmp::min(before, limit)), Duration::ZERO)
+                (self.cut_after(sent, limit.saturating_sub(before)), Duration::ZERO)
             }
         };
-        self.last = cmp::max(self.last, now + wait);
+        self.last_due = cmp::max(self.last_due, now + wait);
         self.bytes += sent.len();
-        self.pieces.push_back((self.last, sent.to_vec()));
+        self.chunks.push_back((self.last_due, sent.to_vec()));
     }
 
     /// Records that the sender closed the connection. Any configured delay also applies to the
@@ -170,13 +183,13 @@ impl InFlight {
     fn finish(&mut self, end: End) {
         self.end = Some(end);
         if let Mode::Delay(delay) = self.mode {
-            self.last = cmp::max(self.last, Instant::now() + delay);
-            self.pieces.push_back((self.last, Vec::new()));
+            self.last_due = cmp::max(self.last_due, Instant::now() + delay);
+            self.chunks.push_back((self.last_due, Vec::new()));
         }
     }
 
     /// Returns the prefix that fits in `left` bytes. Reaching the limit resets the connection.
-    fn until<'a>(&mut self, sent: &'a [u8], left: u64) -> &'a [u8] {
+    fn cut_after<'a>(&mut self, sent: &'a [u8], left: u64) -> &'a [u8] {
         let left = usize::try_from(left).unwrap_or(usize::MAX);
         if sent.len() < left {
             return sent;
@@ -186,26 +199,26 @@ impl InFlight {
     }
 
     /// Returns the time until all queued data is due.
-    fn behind(&self, now: Instant) -> Duration {
-        self.last.saturating_duration_since(now)
+    fn backlog(&self, now: Instant) -> Duration {
+        self.last_due.saturating_duration_since(now)
     }
 
     /// Returns when the next chunk is due.
     fn due(&self) -> Option<Instant> {
-        let (due, _) = self.pieces.front()?;
+        let (due, _) = self.chunks.front()?;
         self.mode.is_open().then_some(*due)
     }
 
     fn deliver(&mut self) -> Option<Vec<u8>> {
-        let (_, piece) = self.pieces.pop_front()?;
-        self.bytes -= piece.len();
-        Some(piece)
+        let (_, chunk) = self.chunks.pop_front()?;
+        self.bytes -= chunk.len();
+        Some(chunk)
     }
 
     /// Returns how the sender closed the connection, but only after all queued data has been
     /// delivered.
-    fn end_is_due(&self) -> Option<End> {
-        self.end.filter(|_| self.pieces.is_empty() && self.mode.is_open())
+    fn due_end(&self) -> Option<End> {
+        if self.chunks.is_empty() && self.mode.is_open() { self.end } else { None }
     }
 }
 
@@ -225,18 +238,18 @@ mod tests {
         let began = Instant::now();
         assert_eq!(in_flight.room(), 20);
         for _ in 0..50 {
-            in_flight.take(&[0; 20]);
+            in_flight.enqueue(&[0; 20]);
         }
-        assert_eq!(in_flight.last - began, Duration::from_secs(1));
+        assert_eq!(in_flight.last_due - began, Duration::from_secs(1));
     }
 
     #[tokio::test(start_paused = true)]
     async fn delayed_data_stays_in_order_after_a_mode_change() {
         let mut in_flight = InFlight::new(Mode::Delay(Duration::from_secs(3)));
         let began = Instant::now();
-        in_flight.take(b"first");
-        in_flight.set(Mode::Pass);
-        in_flight.take(b"second");
+        in_flight.enqueue(b"first");
+        in_flight.set_mode(Mode::Pass);
+        in_flight.enqueue(b"second");
         assert_eq!(in_flight.due(), Some(began + Duration::from_secs(3)));
         in_flight.deliver();
         assert_eq!(in_flight.due(), Some(began + Duration::from_secs(3)));
@@ -247,33 +260,33 @@ mod tests {
         let mut in_flight = InFlight::new(Mode::Delay(Duration::from_secs(3)));
         let began = Instant::now();
         in_flight.finish(End::Closed);
-        assert_eq!(in_flight.end_is_due(), None);
+        assert_eq!(in_flight.due_end(), None);
         assert_eq!(in_flight.due(), Some(began + Duration::from_secs(3)));
         assert!(in_flight.deliver().unwrap().is_empty());
-        assert_eq!(in_flight.end_is_due(), Some(End::Closed));
+        assert_eq!(in_flight.due_end(), Some(End::Closed));
     }
 
     #[tokio::test(start_paused = true)]
     async fn resets_after_the_exact_byte_count() {
         let mut in_flight = InFlight::new(Mode::CutAfter(7));
-        in_flight.take(b"12345");
+        in_flight.enqueue(b"12345");
         assert_eq!(in_flight.end, None);
-        in_flight.take(b"67890");
+        in_flight.enqueue(b"67890");
         assert_eq!(in_flight.end, Some(End::Reset));
         assert_eq!(in_flight.deliver().unwrap(), b"12345");
-        assert_eq!(in_flight.end_is_due(), None);
+        assert_eq!(in_flight.due_end(), None);
         assert_eq!(in_flight.deliver().unwrap(), b"67");
-        assert_eq!(in_flight.end_is_due(), Some(End::Reset));
+        assert_eq!(in_flight.due_end(), Some(End::Reset));
     }
 
     #[tokio::test(start_paused = true)]
     async fn hold_blocks_data_and_closes() {
         let mut in_flight = InFlight::new(Mode::Pass);
-        in_flight.take(b"in flight");
+        in_flight.enqueue(b"in flight");
         in_flight.end = Some(End::Closed);
-        in_flight.set(Mode::Hold);
+        in_flight.set_mode(Mode::Hold);
         assert_eq!((in_flight.due(), in_flight.room()), (None, 0));
-        in_flight.set(Mode::Pass);
+        in_flight.set_mode(Mode::Pass);
         assert!(in_flight.due().is_some());
     }
 }
