@@ -66,7 +66,7 @@ impl AssignmentRequests for Assignments {
         let id = keyspace_id(group, keyspace);
         let parameters: [&dyn Param; _] = [&id, &group.as_str(), &keyspace.as_str()];
         let rows = self.connections.call(LOAD, &parameters).await?;
-        rows.first().map_or(Ok(None), |row| stored(row, 0))
+        rows.first().map_or(Ok(None), |row| read_document(row, 0))
     }
 
     async fn lead(
@@ -85,15 +85,15 @@ impl AssignmentRequests for Assignments {
         let row = self.connections.call_row(LEAD, &parameters).await?;
         Ok(match row.read::<Option<i64>>(0)? {
             Some(token) => PlannerFence::Fenced { by: FencingToken::new(unsigned(token)) },
-            None => PlannerFence::Led(stored(&row, 1)?),
+            None => PlannerFence::Led(read_document(&row, 1)?),
         })
     }
 
     async fn swap(&self, swap: &Swap) -> Result<Swapped, StoreError> {
         // The store must keep the tombstones of all members listed in the document (G7). A document
         // in an unknown format is treated as listing no members.
-        let named = Document::decode(Epoch::new(0), &swap.document)
-            .map(|read| read.members)
+        let members = Document::decode(Epoch::new(0), &swap.document)
+            .map(|document| document.members)
             .unwrap_or_default();
         let parameters: [&dyn Param; _] = [
             &keyspace_id(&swap.group, &swap.keyspace),
@@ -104,14 +104,14 @@ impl AssignmentRequests for Assignments {
             &swap.expected.map(i64::from),
             &swap.floor.map(i64::from),
             &&swap.document[..],
-            &column(&named, |(member, _)| member.as_str()),
-            &column(&named, |(_, incarnation)| i64::from(*incarnation)),
+            &column(&members, |(member, _)| member.as_str()),
+            &column(&members, |(_, incarnation)| i64::from(*incarnation)),
             &column(&swap.ended, |(member, _)| member_id(member)),
             &column(&swap.ended, |(_, incarnation)| i64::from(*incarnation)),
         ];
         let rows = self.connections.call_write(SWAP, &parameters, Plan::Fresh).await?;
         let row = first_row(rows)?;
-        let swapped = swapped(&row, swap)?;
+        let swapped = read_swapped(&row, swap)?;
         if let Swapped::Stored(epoch) = swapped {
             pace(&self.connections.data_check, epoch).await;
         }
@@ -154,7 +154,7 @@ impl AssignmentRequests for Assignments {
 }
 
 /// Reads a document from two columns, starting at `first`.
-fn stored(row: &Row, first: usize) -> Result<Option<StoredDocument>, StoreError> {
+fn read_document(row: &Row, first: usize) -> Result<Option<StoredDocument>, StoreError> {
     let Some(epoch) = row.read::<Option<i64>>(first)? else {
         return Ok(None);
     };
@@ -165,7 +165,7 @@ fn stored(row: &Row, first: usize) -> Result<Option<StoredDocument>, StoreError>
     }))
 }
 
-fn swapped(row: &Row, swap: &Swap) -> Result<Swapped, StoreError> {
+fn read_swapped(row: &Row, swap: &Swap) -> Result<Swapped, StoreError> {
     let verdict = row.verdict(0)?;
     let number: Option<i64> = row.read(1)?;
     let value = unsigned(number.unwrap_or_default());

@@ -140,8 +140,7 @@ pub(crate) async fn blocking_pids(
     let mut pids = Vec::new();
     while pids.is_empty() && !wait.is_finished() {
         sleep(POLL_INTERVAL).await;
-        let found = connections.call_row(WRITERS, &[&own_pid]).await?;
-        pids = found.try_get(0)?;
+        pids = connections.call_row(WRITERS, &[&own_pid]).await?.try_get(0)?;
     }
     connections.runtime.spawn(async move {
         if let Ok(session) = wait.await {
@@ -176,7 +175,10 @@ fn describe(session: &Row) -> Result<BlockingSession, BoxError> {
         None | Some("") => "no application name".to_owned(),
         Some(name) => format!("application `{name}`"),
     };
-    details.extend(state.map(|state| format!(", {state}")));
+    if let Some(state) = state {
+        details.push_str(", ");
+        details.push_str(state);
+    }
     let age = age.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     Ok(BlockingSession::new(format!("backend {pid}"), details, age))
 }

@@ -227,12 +227,12 @@ impl PostgresBus {
 impl ClusterBus for PostgresBus {
     async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
         if batch.iter().any(|frame| frame.topic.is_channel()) {
-            let (notifications, others): (Vec<_>, Vec<_>) =
+            let (notifications, sequenced): (Vec<_>, Vec<_>) =
                 batch.iter().cloned().partition(|frame| frame.topic.is_channel());
             let notifications = self.check_notifications(notifications)?;
             // Send sequenced messages first. If the batch is retried, those messages are
             // deduplicated, but raw notifications are not.
-            self.publish(&others).await?;
+            self.publish(&sequenced).await?;
             return self.notify(notifications).await;
         }
 
@@ -257,14 +257,14 @@ impl ClusterBus for PostgresBus {
         for topic in topics {
             check_topic("subscribe to", topic)?;
         }
-        let any = topics.first().cloned().unwrap_or(Topic::new("*"));
-        let failed = |error: StoreError| error.into_bus_error("subscribe to", &any);
+        let first_topic = topics.first().cloned().unwrap_or(Topic::new("*"));
+        let failed = |error: StoreError| error.into_bus_error("subscribe to", &first_topic);
         if self.shutdown.has_begun() {
-            return Err(BusError::rejected("subscribe to", &any, RuntimeShutdown::MESSAGE));
+            return Err(BusError::rejected("subscribe to", &first_topic, RuntimeShutdown::MESSAGE));
         }
         let feed = if topics.iter().any(Topic::is_channel) {
             start.must_be_now()?;
-            self.subscribe_to_channels(topics, &any).await?
+            self.subscribe_to_channels(topics, &first_topic).await?
         } else if self.spill == Spill::Always {
             self.open_log_feed(topics, &start).await.map_err(failed)?
         } else {

@@ -10,6 +10,7 @@ use coordinator_core::{
     Checkpoint, CheckpointKeyspaces, FencingToken, Group, Keyspace, Load, Position, Save, ShardId,
     StoreTime, StoredCheckpoint,
 };
+use uuid::Uuid;
 
 use crate::assignments::keyspace_id;
 use crate::blockers::{Blockers, FenceRow};
@@ -79,7 +80,8 @@ impl CheckpointRequests for Checkpoints {
             if let Some(by) = row.read::<Option<i64>>(1)? {
                 return Ok(Load::Fenced { by: FencingToken::new(unsigned(by)) });
             }
-            if !row.read::<bool>(0)? {
+            let is_row_locked: bool = row.read(0)?;
+            if !is_row_locked {
                 self.blockers.forget(fence);
                 let saved: Option<&str> = row.read(2)?;
                 return Ok(Load::Loaded(saved.map(Position::new)));
@@ -152,17 +154,17 @@ impl CheckpointRequests for Checkpoints {
         &self,
         group: &Group,
     ) -> Result<Option<CheckpointKeyspaces>, StoreError> {
-        let mut found = CheckpointKeyspaces::default();
-        let mut after = "0".repeat(32);
+        let mut keyspaces = CheckpointKeyspaces::default();
+        let mut after = Uuid::nil().simple().to_string();
         loop {
             let parameters: [&dyn Param; _] = [&group.as_str(), &after.as_str()];
             let rows = self.connections.call(KEYSPACES, &parameters).await?;
-            let Some(last) = rows.last() else {
-                return Ok(Some(found));
+            let Some(last_row) = rows.last() else {
+                return Ok(Some(keyspaces));
             };
-            last.read::<&str>(0)?.clone_into(&mut after);
+            last_row.read::<&str>(0)?.clone_into(&mut after);
             for row in &rows {
-                found.names.insert(row.read::<&str>(1)?.into());
+                keyspaces.names.insert(row.read::<&str>(1)?.into());
             }
         }
     }

@@ -31,7 +31,7 @@ use crate::data_check::DataCheck;
 use crate::error::ConnectError;
 use crate::guarantees::Settings;
 use crate::janitor;
-use crate::liveness_reports::LivenessReports;
+use crate::liveness_reports::{LivenessReports, LivenessSessions};
 use crate::names::Schema;
 use crate::notifier::{NotificationKind, Notifier};
 use crate::pool::Pool;
@@ -94,10 +94,21 @@ pub(crate) enum Plan {
 /// Server information, refreshed on every reconnect.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ServerFacts {
-    pub(crate) control: Option<(ServerInfo, StoreIdentity)>,
-    /// The listening session, and the ID of its server run.
-    pub(crate) listener: Option<(ServerInfo, String)>,
+    control: Option<ControlFacts>,
+    listener: Option<ListenerFacts>,
     pub(crate) settings: Option<Settings>,
+}
+
+#[derive(Debug, Clone)]
+struct ControlFacts {
+    server_info: ServerInfo,
+    identity: StoreIdentity,
+}
+
+#[derive(Debug, Clone)]
+struct ListenerFacts {
+    server_info: ServerInfo,
+    server_run: String,
 }
 
 impl Connections {
@@ -116,19 +127,20 @@ impl Connections {
             reconnected: Arc::default(),
         });
 
-        let (first, listener) = factory.first_control().await?;
+        let (control_session, dialed_listener) = factory.first_control().await?;
         let store = factory.store_id();
-        let control = ReconnectingSession::start("control", first, ControlDialer(factory.clone()));
+        let control =
+            ReconnectingSession::start("control", control_session, ControlDialer(factory.clone()));
         let warm_up = async {
             match control.current() {
                 Some(session) if !config.defers_warm_up => factory.warm_up(&session).await,
                 _ => Ok(()),
             }
         };
-        let listener = Box::pin(factory.first_listener(listener, &control));
-        let ((), listener) = tokio::try_join!(Box::pin(warm_up), listener)?;
-        let listener = listener.map(|first| {
-            ReconnectingSession::start("listener", first, ListenerDialer(factory.clone()))
+        let listen = Box::pin(factory.first_listener(dialed_listener, &control));
+        let ((), listener_session) = tokio::try_join!(Box::pin(warm_up), listen)?;
+        let listener = listener_session.map(|session| {
+            ReconnectingSession::start("listener", session, ListenerDialer(factory.clone()))
         });
 
         let pool_options = listener
@@ -381,19 +393,21 @@ impl Connections {
 
     /// Returns the control and listening sessions if both are open and direct (P7), and the server
     /// didn't restart between the two connections being opened.
-    pub(crate) fn direct_sessions(&self) -> Option<[Arc<Session>; 2]> {
-        let sessions =
-            [self.control().current()?, self.listener().and_then(ReconnectingSession::current)?];
+    pub(crate) fn direct_sessions(&self) -> Option<LivenessSessions> {
+        let sessions = LivenessSessions {
+            control: self.control().current()?,
+            listener: self.listener()?.current()?,
+        };
         let facts = self.facts();
-        let (server_info, identity) = facts.control?;
-        let (listener_info, listener_run) = facts.listener?;
+        let control = facts.control?;
+        let listener = facts.listener?;
         // Compare PIDs because the cached server information may describe a previous session.
         let is_direct = |session: &Session, server_info: &ServerInfo| {
             session.pid() == Some(server_info.pid) && self.is_direct(session, server_info)
         };
-        let are_direct =
-            is_direct(&sessions[0], &server_info) && is_direct(&sessions[1], &listener_info);
-        (are_direct && identity.session == listener_run).then_some(sessions)
+        let are_direct = is_direct(&sessions.control, &control.server_info)
+            && is_direct(&sessions.listener, &listener.server_info);
+        (are_direct && control.identity.server_run == listener.server_run).then_some(sessions)
     }
 
     /// Returns whether our sessions can prove liveness. If not, our leases are only freed when
@@ -405,7 +419,8 @@ impl Connections {
         // Wait for the session that will be used for the request, in case it is reconnecting.
         let session = self.control().session().await?;
         let control = self.facts.lock().control.clone();
-        let is_direct = control.is_some_and(|(info, _)| self.is_direct(&session, &info));
+        let is_direct =
+            control.is_some_and(|control| self.is_direct(&session, &control.server_info));
         Ok(is_direct && self.listener().is_some())
     }
 
@@ -419,12 +434,12 @@ impl Connections {
     /// Returns whether the schema was created with [`Leases::Row`], which makes all processes wait
     /// for a dead holder's lease to expire.
     pub(crate) fn schema_waits_for_ttl(&self) -> bool {
-        self.facts.lock().control.as_ref().is_some_and(|(_, identity)| identity.row_leases)
+        self.facts.lock().control.as_ref().is_some_and(|control| control.identity.row_leases)
     }
 
     /// Returns whether the server was a standby when the control session was opened.
     pub(crate) fn is_standby(&self) -> bool {
-        self.facts.lock().control.as_ref().is_some_and(|(info, _)| info.is_standby)
+        self.facts.lock().control.as_ref().is_some_and(|control| control.server_info.is_standby)
     }
 
     pub(crate) fn facts(&self) -> ServerFacts {

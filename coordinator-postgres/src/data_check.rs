@@ -52,18 +52,18 @@ pub(crate) struct DataCheck {
     has_watches: AtomicBool,
     leases: &'static str,
     trusts_empty: bool,
-    known: Mutex<Known>,
+    history: Mutex<History>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
-    last: Option<Observation>,
+struct History {
+    last_observation: Option<Observation>,
     /// The lease ID and token of our latest grant. A rollback that loses any of our grants also
     /// loses this one.
     grant: Option<(Uuid, i64)>,
     writes: Writes,
     /// The identity whose quarantine has been logged.
-    explained: Option<String>,
+    explained_identity: Option<String>,
 }
 
 /// The result of the last check.
@@ -82,7 +82,7 @@ struct Observation {
 impl Observation {
     /// Returns the earliest time that the store's clock can show at `now`, unless it was set back.
     fn earliest_clock(&self, now: Instant) -> i64 {
-        // The local clock and the store's clock may run at different rates (A-RATE).
+        // Allow for the store's clock running 0.2% slower than ours (A-RATE).
         let elapsed = microseconds(now.duration_since(self.received_at));
         self.clock.saturating_add(elapsed - elapsed / 500)
     }
@@ -109,7 +109,7 @@ pub(crate) struct Check<'a> {
 /// The result of a check.
 #[derive(Debug, Default)]
 pub(crate) struct Checked {
-    is_standby: bool,
+    pub(crate) is_standby: bool,
     pub(crate) is_quarantined: bool,
     /// How long a starting process should wait for running ones to reconnect.
     grace: Duration,
@@ -128,14 +128,14 @@ impl DataCheck {
             has_watches: AtomicBool::new(false),
             leases: config.leases.as_str(),
             trusts_empty: config.trusts_empty(),
-            known: Mutex::default(),
+            history: Mutex::default(),
         }
     }
 
     /// Returns `true` only once for each identity, so that its quarantine isn't logged per session.
     pub(crate) fn should_explain(&self, identity: &str) -> bool {
-        let before = self.known.lock().explained.replace(identity.to_owned());
-        before.as_deref() != Some(identity)
+        let previous = self.history.lock().explained_identity.replace(identity.to_owned());
+        previous.as_deref() != Some(identity)
     }
 
     pub(crate) fn set_schema_version(&self, version: i32) {
@@ -168,14 +168,14 @@ impl DataCheck {
 
     /// Returns a lower bound on the store's clock, in microseconds.
     pub(crate) fn earliest_clock(&self) -> Option<i64> {
-        let known = self.known.lock();
-        Some(known.last.as_ref()?.earliest_clock(Instant::now()))
+        let history = self.history.lock();
+        Some(history.last_observation.as_ref()?.earliest_clock(Instant::now()))
     }
 
     /// Records an acknowledged write, given the result of the SQL function `write_position`.
     pub(crate) fn record_write(&self, position: Option<&str>) {
-        let Known { last, writes, .. } = &mut *self.known.lock();
-        match (position.and_then(|text| text.rsplit_once('@')), last) {
+        let History { last_observation, writes, .. } = &mut *self.history.lock();
+        match (position.and_then(|text| text.rsplit_once('@')), last_observation) {
             (Some((identity, position)), _) => writes.record(identity, position.parse().ok()),
             (None, Some(last)) => writes.record(&last.identity, None),
             (None, None) => {}
@@ -184,7 +184,7 @@ impl DataCheck {
 
     /// Records a grant, so that later checks can verify that the store still has it.
     pub(crate) fn record_grant(&self, id: Uuid, token: FencingToken) {
-        self.known.lock().grant = Some((id, i64::from(token)));
+        self.history.lock().grant = Some((id, i64::from(token)));
     }
 
     /// Runs the full check before a session is used. On the first session, also waits for running
@@ -199,17 +199,16 @@ impl DataCheck {
         Ok(())
     }
 
-    /// Runs the periodic check, and returns whether the server is a standby.
-    pub(crate) async fn probe(&self, session: &Session) -> Result<bool, Error> {
-        let checked = self.begin().without_grant().run(session).await?;
-        Ok(checked.is_standby)
+    /// Runs the periodic check.
+    pub(crate) async fn probe(&self, session: &Session) -> Result<Checked, Error> {
+        self.begin().without_grant().run(session).await
     }
 
     /// Prepares a check, which the caller must send immediately.
     pub(crate) fn begin(&self) -> Check<'_> {
-        let mut known = self.known.lock();
-        let (write_identities, write_positions) = known.writes.recent(self.configured_max_ttl);
-        let last = known.last.as_ref();
+        let mut history = self.history.lock();
+        let (write_identities, write_positions) = history.writes.recent(self.configured_max_ttl);
+        let last = history.last_observation.as_ref();
         let sent_at = Instant::now();
         Check {
             owner: self,
@@ -219,8 +218,8 @@ impl DataCheck {
             identity: last.map(|last| last.identity.clone()),
             wal_position: last.and_then(|last| last.wal_position),
             age_micros: last.map(|last| microseconds(sent_at.duration_since(last.sent_at))),
-            grant_id: known.grant.map_or(Uuid::nil(), |(id, _)| id),
-            grant_token: known.grant.map(|(_, token)| token),
+            grant_id: history.grant.map_or(Uuid::nil(), |(id, _)| id),
+            grant_token: history.grant.map(|(_, token)| token),
             earliest_clock: last.map(|last| last.earliest_clock(sent_at)),
             min_quarantine_millis: (!self.is_inspector)
                 .then(|| milliseconds(self.configured_max_ttl)),
@@ -276,7 +275,7 @@ impl Check<'_> {
         let is_lossless = row.try_get("is_lossless")?;
         self.owner
             .is_lossless
-            .send_if_modified(|known| std::mem::replace(known, is_lossless) != is_lossless);
+            .send_if_modified(|current| std::mem::replace(current, is_lossless) != is_lossless);
         self.log(row)?;
 
         let observation = Observation {
@@ -291,13 +290,13 @@ impl Check<'_> {
         let has_lost_data = is_new_identity || row.try_get::<_, Option<&str>>("loss")?.is_some();
         self.owner.quarantines.checked(is_quarantined, has_lost_data);
 
-        let mut known = self.owner.known.lock();
+        let mut history = self.owner.history.lock();
         if is_new_identity {
             // The grant belongs to the old data, and that loss has now been recorded.
-            known.grant = None;
+            history.grant = None;
         }
-        known.writes.checked(&observation.identity, self.sent_at);
-        known.last = Some(observation);
+        history.writes.checked(&observation.identity, self.sent_at);
+        history.last_observation = Some(observation);
         Ok(Checked {
             is_standby: false,
             is_quarantined,
@@ -307,8 +306,7 @@ impl Check<'_> {
 
     async fn run(self, session: &Session) -> Result<Checked, Error> {
         let statement = session.tag(&self.owner.schema.sql(self.statement()));
-        let parameters = self.parameters();
-        let parameters = typed(&parameters);
+        let parameters = typed(&self.parameters());
         let row = session.client().query_typed_one(&statement, &parameters).await?;
         self.finish(&row)
     }

@@ -183,8 +183,8 @@ impl Poller {
     async fn poll(&self, state: &mut State) -> Result<(), StoreError> {
         let before = state.summary();
         let failure = match self.observe(state.horizon.safe()).await {
-            Ok(seen) => {
-                state.horizon.record(seen);
+            Ok(observation) => {
+                state.horizon.record(observation);
                 None
             }
             Err(error) => {

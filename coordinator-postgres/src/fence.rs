@@ -221,9 +221,9 @@ async fn call(tx: &mut impl PgTx, statement: FenceStatement) -> Result<Option<St
         statement.parameters().iter().map(|param| param as &dyn PortableParam).collect();
     let row = query_one(tx, statement.sql(), &params).await;
     row.and_then(|row| row.try_get(1)).map_err(|error| {
-        let (code, detail) = error.server_error().unzip();
-        let code = code.map(str::to_owned);
-        let detail = detail.flatten().map(str::to_owned);
+        let server_error = error.server_error();
+        let code = server_error.map(|error| error.code.to_owned());
+        let detail = server_error.and_then(|error| error.detail).map(str::to_owned);
         statement.error(code.as_deref(), detail.as_deref(), error.into_source())
     })
 }

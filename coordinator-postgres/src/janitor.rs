@@ -42,8 +42,8 @@ pub(crate) fn lock_key(schema: &Schema) -> i64 {
 async fn run(pool: Arc<Pool>, lock_key: i64, interval: Duration) {
     // Start at a random offset, so that cleanup happens even if no process runs for a full
     // interval.
-    let first = interval.mul_f64(rand::rng().random::<f64>());
-    sleep(first).await;
+    let offset = interval.mul_f64(rand::rng().random::<f64>());
+    sleep(offset).await;
     loop {
         if let Err(error) = sweep(&pool, lock_key, milliseconds(interval)).await {
             tracing::warn!(%error, "cannot delete obsolete rows");

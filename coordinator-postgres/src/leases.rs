@@ -96,13 +96,13 @@ pub(crate) struct LeaseStore {
 
 impl LeaseStore {
     pub(crate) fn new(connections: Arc<Connections>, liveness: Arc<Liveness>) -> Self {
-        let batches = |operation| RequestBatcher::start(&connections, operation, None);
-        let canceled_waits = batches(Operation::Leave);
+        let batcher = |operation| RequestBatcher::start(&connections, operation, None);
+        let canceled_waits = batcher(Operation::Leave);
         Self {
-            acquisitions: batches(Operation::Acquire),
-            unproven_acquisitions: batches(Operation::Acquire),
-            renewals: batches(Operation::Renew),
-            releases: batches(Operation::Release),
+            acquisitions: batcher(Operation::Acquire),
+            unproven_acquisitions: batcher(Operation::Acquire),
+            renewals: batcher(Operation::Renew),
+            releases: batcher(Operation::Release),
             waits: RequestBatcher::start(&connections, Operation::Wait, Some(&canceled_waits)),
             canceled_waits,
             writers: BlockingWriters::default(),
@@ -242,6 +242,7 @@ impl LeaseStore {
         if let Some(id) = &response.quarantine_id {
             quarantines.renewed_under(id);
         }
+
         let renewed = (Renewal::Renewed, response.quarantine_id.as_deref().map(MemoryId::new));
         let lost = (Renewal::Lost, None);
         match response.verdict {
@@ -255,10 +256,16 @@ impl LeaseStore {
             verdict @ (Verdict::Lost | Verdict::Restorable) => {
                 let is_quarantined = self.loss_detector.check(&self.connections).await;
                 let may_restore = is_quarantined || verdict == Verdict::Restorable;
-                let is_restored = may_restore
-                    && self.call_with_grant(RESTORE, claim, token).await?.read::<bool>(0)?
-                    && self.raise_fence(claim, token).await?;
-                Ok(if is_restored { renewed } else { lost })
+                if !may_restore {
+                    return Ok(lost);
+                }
+                let is_restored: bool =
+                    self.call_with_grant(RESTORE, claim, token).await?.read(0)?;
+                if !is_restored {
+                    return Ok(lost);
+                }
+                let is_held = self.raise_fence(claim, token).await?;
+                Ok(if is_held { renewed } else { lost })
             }
             other => Err(other.unexpected()),
         }
@@ -351,7 +358,8 @@ impl LeaseRequests for LeaseStore {
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, StoreError> {
-        Ok(self.renew_with_identity(claim, token).await?.0)
+        let (renewal, _) = self.renew_with_identity(claim, token).await?;
+        Ok(renewal)
     }
 
     async fn renew_with_identity(
@@ -432,6 +440,7 @@ impl LeaseRequests for LeaseStore {
         // Fires when the waiter ahead of us is notified. If that waiter doesn't acquire the lease
         // in time, we are next.
         let mut next_in_line = self.connections.listen(NotificationKind::Lease, format!("{id}+"));
+
         let check_interval = if self.connections.listener().is_some() {
             CHECK_INTERVAL
         } else {
@@ -511,8 +520,8 @@ impl LeaseRequests for LeaseStore {
     ///
     /// Fails with [`NewQuarantine`] when a quarantine starts (I9).
     async fn alarm(&self, claim: &Claim, _: FencingToken) -> Result<(), StoreError> {
-        let known = self.losses_seen.lock().get(&(claim.instance, claim.id)).copied();
-        let lost = self.liveness.session_lost_since(known.unwrap_or_default());
+        let losses_seen = self.losses_seen.lock().get(&(claim.instance, claim.id)).copied();
+        let lost = self.liveness.session_lost_since(losses_seen.unwrap_or_default());
         tokio::select! {
             biased;
             () = lost, if self.is_freed_by_closed_sessions(claim) => Ok(()),

@@ -22,8 +22,7 @@ use tracing::debug;
 use uuid::Uuid;
 
 use crate::connections::Connections;
-use crate::liveness_reports::{LivenessProof, ReportOutcome};
-use crate::session::Session;
+use crate::liveness_reports::{InstanceUse, LivenessProof, LivenessSessions, ReportOutcome};
 use crate::store_error::StoreError;
 
 /// Notifies our predecessor in the ring to start watching us.
@@ -49,7 +48,8 @@ impl Liveness {
 
     /// Extends the proof to the leases of this instance. Call it whenever the instance is used.
     pub(crate) fn cover(&self, instance: Instance) {
-        if self.connections.reports.register(instance, false) {
+        let is_new = self.connections.reports.register(instance, InstanceUse::Request);
+        if is_new {
             drop(self.spawn_update());
         }
     }
@@ -57,7 +57,7 @@ impl Liveness {
     /// Extends the proof to a member that just joined, and waits briefly for the store to record
     /// it.
     pub(crate) async fn cover_member(&self, instance: Instance) {
-        self.connections.reports.register(instance, true);
+        self.connections.reports.register(instance, InstanceUse::Join);
         let _timed_out = timeout(JOIN_REPORT_TIMEOUT, self.spawn_update()).await;
     }
 
@@ -77,9 +77,12 @@ impl Liveness {
     /// with this TTL.
     pub(crate) fn proven_server_run(&self, ttl: Duration) -> Option<String> {
         let reports = &self.connections.reports;
-        let covered = reports.fast_death && reports.covers_ttl(ttl);
+        let is_covered = reports.fast_death && reports.covers_ttl(ttl);
         let state = reports.state.lock();
-        let proof = state.proof.as_ref().filter(|proof| covered && !proof.withdrawn)?;
+        let proof = state.proof.as_ref()?;
+        if !is_covered || proof.withdrawn {
+            return None;
+        }
         proof.run.clone()
     }
 
@@ -89,12 +92,12 @@ impl Liveness {
         *self.connections.reports.session_losses.borrow()
     }
 
-    /// Waits until [`session_losses`](Self::session_losses) exceeds `known`. This method is cancel
-    /// safe.
-    pub(crate) async fn session_lost_since(&self, known: u64) {
+    /// Waits until [`session_losses`](Self::session_losses) exceeds `losses_seen`. This method is
+    /// cancel safe.
+    pub(crate) async fn session_lost_since(&self, losses_seen: u64) {
         let mut session_losses = self.connections.reports.session_losses.subscribe();
         // This can't fail, because `self` keeps the sender alive.
-        drop(session_losses.wait_for(|count| *count > known).await);
+        drop(session_losses.wait_for(|count| *count > losses_seen).await);
     }
 }
 
@@ -108,12 +111,12 @@ async fn run(connections: Arc<Connections>) {
 
 /// Runs until the backend is closed, and then closes the sessions.
 async fn run_until_closed(connections: &Connections) {
-    let mut watching = None;
+    let mut watch_session = None;
     let tasks = async {
-        tokio::join!(maintain_proof(connections), watch::watch(connections, &mut watching));
+        tokio::join!(maintain_proof(connections), watch::watch(connections, &mut watch_session));
     };
     connections.target.closer.until_closed(Box::pin(tasks)).await;
-    if let Some(session) = watching {
+    if let Some(session) = watch_session {
         watch::stop(connections, session).await;
     }
     connections.set_closed(true);
@@ -182,46 +185,47 @@ async fn update_proof(connections: &Connections) -> Result<(), StoreError> {
         None => take_lock(connections, sessions).await?,
     };
     let reported = std::mem::take(&mut reports.state.lock().unreported);
-    match reports.report(&proof.sessions[0], Some(proof.lock)).await {
-        Ok(ReportOutcome { run, was_dead }) => {
-            if was_dead {
-                reports.notify_holders();
-            }
-            if let Some(known) = &mut reports.state.lock().proof
-                && known.lock == proof.lock
-            {
-                known.run = Some(run);
-            }
-            // Another node on the same backend doesn't change the ring. If our rows were deleted by
-            // hand, the watcher finds us at its next periodic lookup.
-            let has_others = reports.state.lock().instances.len() > reported.len();
-            if was_dead || proof.run.is_none() || !has_others {
-                let notify = connections.sql(NOTIFY_WATCHER);
-                // The periodic lookup also makes up for a notification that fails.
-                drop(proof.sessions[0].query(&notify, &[&proof.lock]).await);
-            }
-            // Restart the watch task with the new lock.
-            connections.liveness_lock.send_if_modified(|liveness_lock| {
-                liveness_lock.replace(proof.lock) != Some(proof.lock)
-            });
-            Ok(())
-        }
+    let outcome = reports.report(&proof.sessions.control, Some(proof.lock)).await;
+    let ReportOutcome { run, was_dead } = match outcome {
+        Ok(outcome) => outcome,
         Err(error) => {
             reports.state.lock().unreported.extend(reported);
-            Err(error)
+            return Err(error);
         }
+    };
+    if was_dead {
+        reports.notify_holders();
     }
+    if let Some(current) = &mut reports.state.lock().proof
+        && current.lock == proof.lock
+    {
+        current.run = Some(run);
+    }
+
+    // Another node on the same backend doesn't change the ring. If our rows were deleted by
+    // hand, the watcher finds us at its next periodic lookup.
+    let has_other_instances = reports.state.lock().instances.len() > reported.len();
+    if was_dead || proof.run.is_none() || !has_other_instances {
+        let notify = connections.sql(NOTIFY_WATCHER);
+        // The periodic lookup also makes up for a notification that fails.
+        drop(proof.sessions.control.query(&notify, &[&proof.lock]).await);
+    }
+    // Restart the watch task with the new lock.
+    connections
+        .liveness_lock
+        .send_if_modified(|liveness_lock| liveness_lock.replace(proof.lock) != Some(proof.lock));
+    Ok(())
 }
 
 /// Takes a fresh lock for a new proof. Our watcher is waiting for the old lock, and its exclusive
 /// request would block our shared requests.
 async fn take_lock(
     connections: &Connections,
-    sessions: [Arc<Session>; 2],
+    sessions: LivenessSessions,
 ) -> Result<LivenessProof, StoreError> {
     let name = Uuid::from_u128(rand::random()).to_string();
     let lock_id = connections.schema.advisory_key("process", &name);
-    for session in &sessions {
+    for session in sessions.both() {
         session.query("select pg_catalog.pg_advisory_lock_shared($1)", &[&lock_id]).await?;
     }
 
@@ -237,8 +241,8 @@ async fn take_lock(
     };
     connections.reports.state.lock().proof = Some(proof.clone());
 
-    let control = proof.sessions[0].loss_signal();
-    let listener = proof.sessions[1].loss_signal();
+    let control = proof.sessions.control.loss_signal();
+    let listener = proof.sessions.listener.loss_signal();
     let reports = Arc::downgrade(&connections.reports);
     let both_end = async move {
         tokio::join!(control, listener);

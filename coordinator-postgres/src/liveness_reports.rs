@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::Instance;
-use tokio::sync::{Notify, watch as signal};
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::DropGuard;
 use uuid::Uuid;
@@ -42,7 +42,7 @@ pub(crate) struct LivenessReports {
     /// Asks the background task to retry an update, which can fail without a session ending.
     pub(crate) update_failed: Notify,
     /// Counts how many times both sessions closed while the proof was active.
-    pub(crate) session_losses: signal::Sender<u64>,
+    pub(crate) session_losses: watch::Sender<u64>,
 }
 
 #[derive(Default)]
@@ -57,13 +57,35 @@ pub(crate) struct State {
     has_abandoned_proof: bool,
 }
 
+/// Why an instance is being registered.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InstanceUse {
+    /// It is about to send a lease request or a heartbeat.
+    Request,
+    /// It has joined a group, so the new member's row must be linked to the proof.
+    Join,
+}
+
+/// The two sessions that share the liveness lock.
+#[derive(Clone)]
+pub(crate) struct LivenessSessions {
+    pub(crate) control: Arc<Session>,
+    pub(crate) listener: Arc<Session>,
+}
+
+impl LivenessSessions {
+    pub(crate) fn both(&self) -> impl Iterator<Item = &Arc<Session>> {
+        [&self.control, &self.listener].into_iter()
+    }
+}
+
 /// A proof that the store may be relying on. It exists from just before the first report until the
 /// withdrawal is acknowledged.
 #[derive(Clone)]
 pub(crate) struct LivenessProof {
     pub(crate) lock: i64,
     /// Keeps the sessions open, even after they are abandoned.
-    pub(crate) sessions: [Arc<Session>; 2],
+    pub(crate) sessions: LivenessSessions,
     /// The server run in which the proof is valid, set once the report is acknowledged. Each
     /// restart or crash starts a new run.
     pub(crate) run: Option<String>,
@@ -76,9 +98,10 @@ pub(crate) struct LivenessProof {
 }
 
 impl LivenessProof {
-    pub(crate) fn is_held_by(&self, sessions: &[Arc<Session>; 2]) -> bool {
+    pub(crate) fn is_held_by(&self, sessions: &LivenessSessions) -> bool {
         !self.withdrawn
-            && self.sessions.iter().zip(sessions).all(|(ours, current)| Arc::ptr_eq(ours, current))
+            && Arc::ptr_eq(&self.sessions.control, &sessions.control)
+            && Arc::ptr_eq(&self.sessions.listener, &sessions.listener)
     }
 }
 
@@ -101,7 +124,7 @@ impl LivenessReports {
             state: Mutex::default(),
             update_mutex: tokio::sync::Mutex::default(),
             update_failed: Notify::new(),
-            session_losses: signal::Sender::new(0),
+            session_losses: watch::Sender::new(0),
         }
     }
 
@@ -115,7 +138,7 @@ impl LivenessReports {
             }
             return Ok(());
         };
-        if proof.sessions.iter().all(|session| session.is_lost()) {
+        if proof.sessions.both().all(|session| session.is_lost()) {
             // The monitoring task may not have run yet, and holders must pause before the new
             // session is used.
             self.sessions_lost(proof.lock);
@@ -125,8 +148,8 @@ impl LivenessReports {
             // The server saw both sessions close, even if we haven't noticed yet.
             self.sessions_lost(proof.lock);
         }
-        self.state.lock().proof.take_if(|known| known.lock == proof.lock);
-        for session in proof.sessions.iter().filter(|session| !session.is_ended()) {
+        self.state.lock().proof.take_if(|current| current.lock == proof.lock);
+        for session in proof.sessions.both().filter(|session| !session.is_ended()) {
             // Releasing the old lock wakes our watcher, which then looks up the new lock.
             let session = session.clone();
             let lock = proof.lock;
@@ -144,7 +167,9 @@ impl LivenessReports {
     pub(crate) fn abandon_proof(&self) {
         self.notify_holders();
         let mut state = self.state.lock();
-        state.has_abandoned_proof |= state.proof.take().is_some();
+        if state.proof.take().is_some() {
+            state.has_abandoned_proof = true;
+        }
     }
 
     /// Handles the loss of both sessions holding `lock_id`. Notifies holders once, unless the proof
@@ -165,16 +190,16 @@ impl LivenessReports {
         self.session_losses.send_modify(|count| *count += 1);
     }
 
-    /// Sends a report.
+    /// Reports the proof that holds `lock`, or withdraws the current proof if that is `None`.
     pub(crate) async fn report(
         &self,
         session: &Session,
-        proof: Option<i64>,
+        lock: Option<i64>,
     ) -> Result<ReportOutcome, StoreError> {
-        let (instances, version) = self.next_report(proof).ok_or_else(|| session.closed_error())?;
+        let (instances, version) = self.next_report(lock).ok_or_else(|| session.closed_error())?;
         let silence = milliseconds(self.tolerated_silence);
         let parameters: [&dyn Param; _] =
-            [&instances, &self.backend, &version, &proof, &silence, &self.fast_death];
+            [&instances, &self.backend, &version, &lock, &silence, &self.fast_death];
         let rows = session.query(&self.statement, &parameters).await?;
         match rows.first() {
             Some(row) => Ok(ReportOutcome { run: row.read(0)?, was_dead: row.read(1)? }),
@@ -184,16 +209,16 @@ impl LivenessReports {
 
     /// Returns the instances and version for the next report. Returns `None` for a withdrawn proof,
     /// because a report with a higher version would reinstate the proof.
-    fn next_report(&self, proof: Option<i64>) -> Option<(Vec<Uuid>, i64)> {
+    fn next_report(&self, lock: Option<i64>) -> Option<(Vec<Uuid>, i64)> {
         let mut state = self.state.lock();
-        match (proof, &mut state.proof) {
-            (Some(lock), Some(known)) if known.lock == lock && !known.withdrawn => {}
+        match (lock, &mut state.proof) {
+            (Some(lock), Some(current)) if current.lock == lock && !current.withdrawn => {}
             (Some(_), _) => return None,
-            (None, Some(known)) => known.withdrawn = true,
+            (None, Some(current)) => current.withdrawn = true,
             (None, None) => {}
         }
         state.version += 1;
-        state.instances.retain(|_, used| used.elapsed() < self.idle_limit);
+        state.instances.retain(|_, used_at| used_at.elapsed() < self.idle_limit);
         Some((state.instances.keys().copied().collect(), state.version))
     }
 
@@ -210,11 +235,11 @@ impl LivenessReports {
 
     /// Records that an instance is in use, and returns whether it is new. New instances and joins
     /// are included in the next report.
-    pub(crate) fn register(&self, instance: Instance, has_joined: bool) -> bool {
+    pub(crate) fn register(&self, instance: Instance, usage: InstanceUse) -> bool {
         let instance = Uuid::from_bytes(instance.to_bytes());
         let mut state = self.state.lock();
         let is_new = state.instances.insert(instance, Instant::now()).is_none();
-        if is_new || has_joined {
+        if is_new || usage == InstanceUse::Join {
             state.unreported.insert(instance);
         }
         is_new
@@ -244,18 +269,21 @@ mod tests {
         let schema = Schema::new("x").expect("the name is valid");
         let reports = LivenessReports::new(&PostgresConfig::new(""), &schema);
         let [used, idle] = [1, 2].map(Instance::from_random);
-        assert!(reports.register(used, false) && reports.register(idle, false));
-        assert!(!reports.register(used, false), "already registered");
+        assert!(
+            reports.register(used, InstanceUse::Request)
+                && reports.register(idle, InstanceUse::Request)
+        );
+        assert!(!reports.register(used, InstanceUse::Request), "already registered");
         for _ in 0..4 {
             tokio::time::advance(reports.idle_limit / 3).await;
-            reports.register(used, false);
+            reports.register(used, InstanceUse::Request);
         }
         let (instances, version) =
             reports.next_report(None).expect("a withdrawal is always allowed");
         assert_eq!(instances, [Uuid::from_bytes(used.to_bytes())]);
         assert_eq!(version, 1);
         assert!(
-            reports.register(idle, false),
+            reports.register(idle, InstanceUse::Request),
             "an idle instance should be reported again when reused"
         );
         assert!(reports.next_report(Some(7)).is_none(), "a withdrawn proof must not be reported");

@@ -126,11 +126,11 @@ impl Members {
         let Some(changes) = changes else {
             return Ok(Snapshot::default());
         };
-        let known = &self.connections.known_members;
-        let mut snapshot = known.learn(group, since.cached.as_ref(), changes);
+        let cache = &self.connections.known_members;
+        let mut snapshot = cache.learn(group, since.cached.as_ref(), changes);
         if snapshot.is_none() {
-            let all = self.fetch_changes(group, &KnownVersions::new(None)).await?;
-            snapshot = all.and_then(|all| known.learn(group, None, all));
+            let whole_group = self.fetch_changes(group, &KnownVersions::new(None)).await?;
+            snapshot = whole_group.and_then(|whole_group| cache.learn(group, None, whole_group));
         }
         let snapshot = snapshot.unwrap_or_default();
         if let Some(poller) = self.connections.poller() {

@@ -187,8 +187,8 @@ impl Notifier {
         if kind == NotificationKind::Log {
             self.log_notifications.fetch_add(1, Ordering::Relaxed);
         }
-        let topic = (kind, chars.as_str().to_owned());
-        self.waiters.lock().notify(&topic, None);
+        let key = (kind, chars.as_str().to_owned());
+        self.waiters.lock().notify(&key, None);
     }
 
     fn received_on_channel(&self, channel: &str, payload: &str) {
@@ -201,9 +201,9 @@ impl Notifier {
     fn received_packet(&self, packet: Bytes) {
         self.if_connected(|subscribers| {
             let mut ready = Vec::new();
-            let read = self.read_packet(packet, subscribers, &mut ready);
+            let result = self.read_packet(packet, subscribers, &mut ready);
             deliver(subscribers, &mut ready);
-            if let Err(error) = read {
+            if let Err(error) = result {
                 let error = error.to_string();
                 tracing::warn!(error, "received a malformed bus packet");
                 for feed in subscribers.all() {
@@ -235,7 +235,7 @@ impl Notifier {
             let whole = match item {
                 Item::Whole(frame) => Some(frame),
                 Item::Fragment(fragment) => self.partials.lock().add(fragment),
-                Item::Reference(reference, frame) => {
+                Item::Reference { reference, frame } => {
                     deliver(subscribers, ready);
                     let pending = subscribers.await_payload(&frame.topic.clone(), frame, reference);
                     if let (Some(pending), Some(fetch)) = (pending, self.fetch.get()) {

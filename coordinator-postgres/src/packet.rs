@@ -94,7 +94,7 @@ pub(crate) fn fits(charset: Charset, frame: &Frame) -> Result<(), TooLarge> {
     }
     let allowed = match charset.text(&frame.payload) {
         Some(_) => room,
-        None => room / 4 * 3,
+        None => base64_capacity(room),
     };
     Err(TooLarge { given: frame.payload.len(), allowed })
 }
@@ -104,6 +104,11 @@ fn room(charset: Charset, frame: &Frame) -> usize {
     let mut head = String::new();
     put_stream(&mut head, charset, frame);
     MAX_BYTES.saturating_sub(MAX_START_BYTES + MAX_ITEM_BYTES + head.len())
+}
+
+/// Returns how many bytes fit in `chars` characters of base64.
+const fn base64_capacity(chars: usize) -> usize {
+    chars / 4 * 3
 }
 
 /// The payload doesn't fit in a single NOTIFY.
@@ -128,22 +133,22 @@ pub(crate) struct Reference {
 #[derive(Debug)]
 pub(crate) struct Packer {
     charset: Charset,
-    packets: u64,
+    packet_number: u64,
     open: String,
     /// The stream and next sequence number that a reader will have at the end of the open packet.
     current: Option<Frame>,
-    full: Vec<String>,
+    sealed: Vec<String>,
 }
 
 impl Packer {
     pub(crate) fn new(charset: Charset) -> Self {
-        Self { charset, packets: 0, open: String::new(), current: None, full: Vec::new() }
+        Self { charset, packet_number: 0, open: String::new(), current: None, sealed: Vec::new() }
     }
 
     /// Takes all packets, including the open one.
     pub(crate) fn take(&mut self) -> Vec<String> {
         self.seal();
-        std::mem::take(&mut self.full)
+        std::mem::take(&mut self.sealed)
     }
 
     /// Adds a whole frame, which must pass [`fits`].
@@ -161,10 +166,10 @@ impl Packer {
     }
 
     /// Adds a reference to a message.
-    pub(crate) fn reference(&mut self, frame: &Frame, to: Reference) {
+    pub(crate) fn reference(&mut self, frame: &Frame, reference: Reference) {
         self.put(frame, |out| {
             out.push('&');
-            put_numbers(out, &[to.row.unsigned_abs(), to.bytes]);
+            put_numbers(out, &[reference.row.unsigned_abs(), reference.bytes]);
         });
         self.advance_past(frame, FrameKind::Message);
     }
@@ -187,20 +192,20 @@ impl Packer {
 
     /// Writes an item into the open packet, or into a new packet if the item does not fit.
     fn put(&mut self, frame: &Frame, item: impl Fn(&mut String)) {
-        let before = self.open.len();
-        if before > 0 {
+        let previous_length = self.open.len();
+        if previous_length > 0 {
             self.put_stream_change(frame);
             item(&mut self.open);
             if self.open.len() <= MAX_BYTES {
                 return;
             }
-            self.open.truncate(before);
+            self.open.truncate(previous_length);
             self.seal();
         }
-        self.packets += 1;
+        self.packet_number += 1;
         self.open.reserve(MAX_BYTES);
         self.open.extend([MARK, VERSION]);
-        put_numbers(&mut self.open, &[self.packets]);
+        put_numbers(&mut self.open, &[self.packet_number]);
         put_stream(&mut self.open, self.charset, frame);
         item(&mut self.open);
         debug_assert!(self.open.len() <= MAX_BYTES, "too large for any packet");
@@ -241,7 +246,7 @@ impl Packer {
 
     fn seal(&mut self) {
         if !self.open.is_empty() {
-            self.full.push(std::mem::take(&mut self.open));
+            self.sealed.push(std::mem::take(&mut self.open));
         }
         self.current = None;
     }
@@ -304,7 +309,7 @@ fn pieces(charset: Charset, frame: &Frame) -> Vec<&[u8]> {
     while !rest.is_empty() {
         let length = match text {
             Some(_) => char_boundary(rest, room),
-            None => rest.len().min(room / 4 * 3),
+            None => rest.len().min(base64_capacity(room)),
         };
         let (piece, others) = rest.split_at(length);
         pieces.push(piece);
@@ -318,8 +323,8 @@ fn char_boundary(text: &[u8], limit: usize) -> usize {
     if text.len() <= limit {
         return text.len();
     }
-    let is_inside = |index: usize| text.get(index).is_some_and(|byte| byte & 0xC0 == 0x80);
-    (limit.saturating_sub(3)..=limit).rev().find(|index| !is_inside(*index)).unwrap_or(limit)
+    let is_continuation = |index: usize| text.get(index).is_some_and(|byte| byte & 0xC0 == 0x80);
+    (limit.saturating_sub(3)..=limit).rev().find(|index| !is_continuation(*index)).unwrap_or(limit)
 }
 
 /// An error parsing a packet.
@@ -353,7 +358,10 @@ pub(crate) enum Item {
     Whole(Frame),
     Fragment(Fragment),
     /// A message without its payload.
-    Reference(Reference, Frame),
+    Reference {
+        reference: Reference,
+        frame: Frame,
+    },
 }
 
 /// A frame that carries part of a payload.
@@ -410,9 +418,10 @@ impl PacketReader {
                     None
                 }
                 b'^' => {
-                    let position = self.position()?;
+                    let (sequence, age) = self.position()?;
                     let next = self.next.as_mut().ok_or(PacketError::NoStream)?;
-                    (next.sequence, next.age) = position;
+                    next.sequence = sequence;
+                    next.age = age;
                     None
                 }
                 b'=' => self.whole(FrameKind::Message)?,
@@ -476,18 +485,23 @@ impl PacketReader {
         check_range("row", row, 0, i64::MAX.unsigned_abs())?;
         let row = i64::try_from(row).unwrap_or(i64::MAX);
         let frame = self.frame(Bytes::new(), true)?;
-        Ok(frame.map(|frame| Item::Reference(Reference { row, bytes }, frame)))
+        Ok(frame.map(|frame| Item::Reference { reference: Reference { row, bytes }, frame }))
     }
 
-    /// Builds the stream's next frame, unless the stream is being skipped.
-    fn frame(&mut self, payload: Bytes, uses_number: bool) -> Result<Option<Frame>, PacketError> {
+    /// Builds the stream's next frame, unless the stream is being skipped. A frame that completes a
+    /// message advances the sequence number.
+    fn frame(
+        &mut self,
+        payload: Bytes,
+        completes_message: bool,
+    ) -> Result<Option<Frame>, PacketError> {
         let next = self.next.as_mut().ok_or(PacketError::NoStream)?;
         if !self.is_wanted {
             return Ok(None);
         }
         let mut frame = next.clone();
         frame.payload = payload;
-        if uses_number {
+        if completes_message {
             next.sequence = next.sequence.saturating_add(1);
         }
         Ok(Some(frame))
@@ -503,7 +517,7 @@ impl PacketReader {
     /// Parses a blob. If `is_wanted` is false, skips it and returns an empty buffer.
     fn blob(&mut self, field: &'static str, is_wanted: bool) -> Result<Bytes, PacketError> {
         let (length, end) = self.number_until(field)?;
-        let encoded = match end {
+        let is_base64 = match end {
             b':' => false,
             b'~' => true,
             _ => return Err(PacketError::NotANumber { field, at: self.offset }),
@@ -513,7 +527,7 @@ impl PacketReader {
         if !is_wanted {
             return Ok(Bytes::new());
         }
-        if !encoded {
+        if !is_base64 {
             return Ok(self.packet.slice(range));
         }
         let decoded = STANDARD_NO_PAD

@@ -137,19 +137,26 @@ pub(crate) enum QueryError {
     Sqlx(#[from] sqlx::Error),
 }
 
+#[derive(Clone, Copy)]
+pub(crate) struct ServerError<'a> {
+    /// The SQLSTATE.
+    pub(crate) code: &'a str,
+    pub(crate) detail: Option<&'a str>,
+}
+
 impl QueryError {
     /// Returns the SQLSTATE and detail if the error came from the server.
-    pub(crate) fn server_error(&self) -> Option<(&str, Option<&str>)> {
+    pub(crate) fn server_error(&self) -> Option<ServerError<'_>> {
         match self {
             Self::TokioPostgres(error) => {
                 let error = error.as_db_error()?;
-                Some((error.code().code(), error.detail()))
+                Some(ServerError { code: error.code().code(), detail: error.detail() })
             }
             #[cfg(feature = "sqlx")]
             Self::Sqlx(error) => {
                 let error: &sqlx::postgres::PgDatabaseError =
                     error.as_database_error()?.try_downcast_ref()?;
-                Some((error.code(), error.detail()))
+                Some(ServerError { code: error.code(), detail: error.detail() })
             }
         }
     }
@@ -168,7 +175,7 @@ impl QueryError {
 /// outcome is reported as `Unavailable`.
 impl From<QueryError> for StoreError {
     fn from(error: QueryError) -> Self {
-        let state = error.server_error().map(|(code, _)| SqlState::from_code(code));
+        let state = error.server_error().map(|error| SqlState::from_code(error.code));
         let source: BoxError = match error {
             QueryError::TokioPostgres(error) => ErrorWithAdvice(error).into(),
             #[cfg(feature = "sqlx")]

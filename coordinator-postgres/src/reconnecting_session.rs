@@ -102,12 +102,12 @@ impl ReconnectingSession {
         let mut state = self.state.clone();
         // Report a rejected login immediately, before the caller times out and mistakes it for an
         // outage.
-        let up = state.wait_for(|state| match state {
+        let settled = state.wait_for(|state| match state {
             SessionState::Up(session) => !session.is_ended(),
             SessionState::Down(_) => false,
             SessionState::Refused(_) => true,
         });
-        if let Ok(Ok(state)) = timeout(SESSION_TIMEOUT, up).await
+        if let Ok(Ok(state)) = timeout(SESSION_TIMEOUT, settled).await
             && let SessionState::Up(session) = &*state
         {
             return Ok(session.clone());
@@ -135,16 +135,16 @@ impl fmt::Debug for ReconnectingSession {
     }
 }
 
-/// Starts with the `open` session, or reconnects if there is none.
+/// Starts with the `first` session, or reconnects if there is none.
 async fn keep_open(
     name: &'static str,
-    mut open: Option<Arc<Session>>,
+    mut first: Option<Arc<Session>>,
     dialer: &impl Dialer,
     state: &watch::Sender<SessionState>,
 ) {
     let mut spare = None;
     loop {
-        let session = if let Some(session) = open.take() {
+        let session = if let Some(session) = first.take() {
             session
         } else {
             dialer.session_ended();

@@ -12,22 +12,25 @@ use tokio::time::sleep;
 /// row locks for less than a millisecond.
 const MIN_DELAY: Duration = Duration::from_millis(2);
 const MAX_DELAY: Duration = Duration::from_millis(100);
+/// Enough to reach `MAX_DELAY`. The limit prevents an overflow.
+const MAX_DOUBLINGS: u32 = 6;
 
-/// Counts the attempts so far.
 #[derive(Debug, Default)]
-pub(crate) struct RowLockRetry(u32);
+pub(crate) struct RowLockRetry {
+    retries: u32,
+}
 
 impl RowLockRetry {
     /// Returns `true` until the first retry.
     pub(crate) fn is_first(&self) -> bool {
-        self.0 == 0
+        self.retries == 0
     }
 
     /// Waits before the next attempt, with exponential backoff. This method is cancel safe.
     pub(crate) async fn wait(&mut self) {
-        if let Some(repeated) = self.0.checked_sub(1) {
-            sleep((MIN_DELAY * 2_u32.pow(repeated.min(6))).min(MAX_DELAY)).await;
+        if let Some(doublings) = self.retries.checked_sub(1) {
+            sleep((MIN_DELAY * 2_u32.pow(doublings.min(MAX_DOUBLINGS))).min(MAX_DELAY)).await;
         }
-        self.0 += 1;
+        self.retries += 1;
     }
 }

@@ -75,6 +75,7 @@ pub fn migration_sql(config: &PostgresConfig) -> Result<String, ConnectError> {
     let config = &config.clone().checked()?;
     let schema = Schema::new(&config.schema)?;
 
+    let is_pooled = false;
     let mut steps = Vec::new();
     for step in STEPS {
         let (version, _) = *step;
@@ -85,7 +86,7 @@ pub fn migration_sql(config: &PostgresConfig) -> Result<String, ConnectError> {
         };
         let missing = schema.sql(&missing);
         let recorded = record_version(&schema, version);
-        let statements = statements(&schema, config, step, false);
+        let statements = statements(&schema, config, step, is_pooled);
         steps.push(format!(
             "do $coordinator$ begin if {missing} then execute $step$\n{statements}\n{recorded};\n\
              $step$; end if; end $coordinator$;\n"
@@ -101,23 +102,23 @@ pub fn migration_sql(config: &PostgresConfig) -> Result<String, ConnectError> {
     Ok(format!("begin;\n{create};\n{refilled};\n{steps}commit;\n"))
 }
 
-fn statements(schema: &Schema, config: &PostgresConfig, step: &Step, pooled: bool) -> String {
+fn statements(schema: &Schema, config: &PostgresConfig, step: &Step, is_pooled: bool) -> String {
     let (_, files) = step;
     schema
         .sql(&files.join("\n"))
         .replace("{max_ttl}", &config.max_ttl.as_millis().to_string())
         .replace("{leases}", config.leases.as_str())
         .replace("{trusted}", &config.trusts_empty().to_string())
-        .replace("{known_new}", &known_new(schema, config, pooled))
+        .replace("{known_new}", &known_new(schema, config, is_pooled))
 }
 
 /// Returns a SQL condition that distinguishes a new schema from one that was dropped while in use
 /// (I5). It tests the fleet lock, which listeners keep holding after a drop. Behind a pooler there
 /// are no listeners to detect.
-fn known_new(schema: &Schema, config: &PostgresConfig, pooled: bool) -> String {
+fn known_new(schema: &Schema, config: &PostgresConfig, is_pooled: bool) -> String {
     if config.trusts_empty() {
         "true".to_owned()
-    } else if pooled || config.quarantine_new_schema || config.leases == Leases::Row {
+    } else if is_pooled || config.quarantine_new_schema || config.leases == Leases::Row {
         "false".to_owned()
     } else {
         format!("pg_catalog.pg_try_advisory_xact_lock({})", schema.fleet_lock())
@@ -137,7 +138,7 @@ pub(crate) async fn prepare(
     client: &Client,
     schema: &Schema,
     config: &PostgresConfig,
-    pooled: bool,
+    is_pooled: bool,
 ) -> Result<i32, ConnectError> {
     let recorded = recorded_version(client, schema).await?;
     let found = version_or_inferred(client, schema, recorded).await?;
@@ -156,7 +157,8 @@ pub(crate) async fn prepare(
     if found > 0 && config.is_read_only {
         return Ok(found);
     }
-    if found >= VERSION || (found >= 3 && config.accepts_version_3) {
+    let oldest_accepted = if config.accepts_version_3 { 3 } else { VERSION };
+    if found >= oldest_accepted {
         // This build doesn't need the history, so start even if the role can't write to it.
         if recorded == Some(0)
             && let Err(error) = client.batch_execute(&refill_history(schema)).await
@@ -171,11 +173,11 @@ pub(crate) async fn prepare(
     if !config.migrate {
         return Err(not_migrated());
     }
-    let mut tries = 0;
+    let mut attempts = 0;
     let migrated = loop {
-        let migrated = try_to_migrate(client, schema, config, pooled).await;
-        tries += 1;
-        if !migrated.as_ref().is_err_and(is_locked) || tries >= MAX_ATTEMPTS {
+        let migrated = try_to_migrate(client, schema, config, is_pooled).await;
+        attempts += 1;
+        if !migrated.as_ref().is_err_and(is_lock_timeout) || attempts >= MAX_ATTEMPTS {
             break migrated;
         }
         debug!("migration timed out waiting for a lock; retrying");
@@ -189,7 +191,7 @@ pub(crate) async fn prepare(
 }
 
 /// Returns whether the migration failed with a lock timeout.
-fn is_locked(error: &ConnectError) -> bool {
+fn is_lock_timeout(error: &ConnectError) -> bool {
     let ConnectError::Failed { source, .. } = error else {
         return false;
     };
@@ -202,9 +204,9 @@ async fn try_to_migrate(
     client: &Client,
     schema: &Schema,
     config: &PostgresConfig,
-    pooled: bool,
+    is_pooled: bool,
 ) -> Result<(), ConnectError> {
-    let migrated = migrate(client, schema, config, pooled).await;
+    let migrated = migrate(client, schema, config, is_pooled).await;
     let end = if migrated.is_ok() { "commit" } else { "rollback" };
     let ended = client.batch_execute(end).await;
     migrated?;
@@ -217,7 +219,7 @@ async fn migrate(
     client: &Client,
     schema: &Schema,
     config: &PostgresConfig,
-    pooled: bool,
+    is_pooled: bool,
 ) -> Result<(), ConnectError> {
     let failed = |error| ConnectError::failed("migrate the schema", error);
     let key = schema.advisory_key("migration", "");
@@ -242,7 +244,7 @@ async fn migrate(
 
     for step in STEPS.iter().filter(|(version, _)| *version > found) {
         let (version, _) = *step;
-        let text = statements(schema, config, step, pooled);
+        let text = statements(schema, config, step, is_pooled);
         client.batch_execute(&text).await.map_err(|error| migration_error(schema, error))?;
         client
             .batch_execute(&record_version(schema, version))
@@ -260,7 +262,7 @@ async fn reject_partial_restore(
     schema: &Schema,
     found: i32,
 ) -> Result<(), ConnectError> {
-    let leftover = version_or_inferred(client, schema, Some(0)).await?;
+    let leftover = inferred_version(client, schema).await?;
     if leftover <= found {
         return Ok(());
     }
@@ -284,9 +286,14 @@ async fn version_or_inferred(
     schema: &Schema,
     recorded: Option<i32>,
 ) -> Result<i32, ConnectError> {
-    if recorded != Some(0) {
-        return Ok(recorded.unwrap_or_default());
+    match recorded {
+        None => Ok(0),
+        Some(0) => inferred_version(client, schema).await,
+        Some(version) => Ok(version),
     }
+}
+
+async fn inferred_version(client: &Client, schema: &Schema) -> Result<i32, ConnectError> {
     let statement = schema.sql(VERSION_BY_FUNCTIONS);
     let row = client
         .query_typed_one(&statement, &[])

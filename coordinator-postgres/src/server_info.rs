@@ -90,11 +90,11 @@ pub(crate) fn handshake<'f>(
     })
 }
 
-pub(crate) fn check_version(number: i32, shown: &str) -> Result<(), ConnectError> {
+pub(crate) fn check_version(number: i32, name: &str) -> Result<(), ConnectError> {
     if number >= MIN_VERSION {
         return Ok(());
     }
-    Err(ConnectError::TooOld { found: shown.to_owned() })
+    Err(ConnectError::TooOld { found: name.to_owned() })
 }
 
 fn address(row: &Row, column: usize) -> Option<SocketAddr> {
@@ -128,7 +128,7 @@ pub(crate) struct StoreIdentity {
     /// The store identity, which changes whenever grants may have been lost.
     pub(crate) data: String,
     /// The ID of the server run, which changes when a restart or crash closes all sessions.
-    pub(crate) session: String,
+    pub(crate) server_run: String,
     /// Whether the schema was created with [`Leases::Row`](crate::Leases::Row), which disables
     /// crash detection for leases.
     pub(crate) row_leases: bool,
@@ -145,6 +145,7 @@ pub(crate) async fn read_identity(
     if config.is_read_only {
         return peek_at_identity(session, schema, config, data_check).await;
     }
+
     data_check.in_new_session(session).await.map_err(failed)?;
     let statement = schema.sql(if data_check.has_watches() { IDENTITY } else { IDENTITY_V4 });
     let rows = session.client().query_typed(&session.tag(&statement), &[]).await.map_err(failed)?;
@@ -155,6 +156,7 @@ pub(crate) async fn read_identity(
         });
     };
     check_max_ttl(row.get(2), schema, config)?;
+
     let quarantine = Duration::from_millis(unsigned(row.get(4)));
     if !quarantine.is_zero() && data_check.should_explain(row.get(0)) {
         let advice = if !data_check.is_version_3() && is_new_schema(session, schema).await {
@@ -172,7 +174,7 @@ pub(crate) async fn read_identity(
     }
     Ok(StoreIdentity {
         data: row.get(0),
-        session: row.get(1),
+        server_run: row.get(1),
         row_leases: row.get::<_, &str>(3) == "row",
     })
 }
@@ -197,7 +199,7 @@ async fn peek_at_identity(
     data_check.set_stored_max_ttl(row.get(1));
     Ok(StoreIdentity {
         data: row.get(0),
-        session: String::new(),
+        server_run: String::new(),
         row_leases: row.get::<_, &str>(2) == "row",
     })
 }

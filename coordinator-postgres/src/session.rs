@@ -89,6 +89,14 @@ impl SessionEnded {
 )]
 struct StandbyWaitCanceled;
 
+/// How a [`Target`] keeps track of one of its sessions.
+struct Registration {
+    id: SessionId,
+    orphans: Arc<Orphans>,
+    /// Makes a closing backend wait for the session.
+    in_use: InUse,
+}
+
 /// A server session, which is closed on drop.
 pub(crate) struct Session {
     client: Client,
@@ -122,15 +130,17 @@ pub(crate) struct Session {
 impl Session {
     /// Starts the task that reads the socket.
     fn start<S, T>(
-        (client, connection): (tokio_postgres::Client, Connection<S, T>),
-        (id, startup_pid): (SessionId, Option<i32>),
+        client: tokio_postgres::Client,
+        connection: Connection<S, T>,
+        startup_pid: Option<i32>,
         socket: SocketHandle,
-        (orphans, in_use): (Arc<Orphans>, InUse),
+        registration: Registration,
     ) -> Self
     where
         S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
         T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
     {
+        let Registration { id, orphans, in_use } = registration;
         let ended = watch::Sender::new(None);
         let handler = Arc::new(OnceLock::<NotificationHandler>::new());
         let canceled_waits = Arc::<AtomicU64>::default();
@@ -426,7 +436,11 @@ fn record_end(
 ) {
     end_sender.send_if_modified(|ended| {
         if let Some(ended) = ended {
-            return ended.counts_until.take_if(|_| counts_until.is_none()).is_some();
+            let stops_counting = ended.counts_until.is_some() && counts_until.is_none();
+            if stops_counting {
+                ended.counts_until = None;
+            }
+            return stops_counting;
         }
         *ended = Some(SessionEnded { reason: reason.into(), counts_until });
         true

@@ -26,12 +26,12 @@ impl StoreInfo for Connections {
 }
 
 fn sees_dead_holders(guarantees: Guarantees, connections: &Connections) -> Guarantees {
-    let wanted = Guarantee::SeesDeadHolders;
+    let guarantee = Guarantee::SeesDeadHolders;
     if connections.waits_for_ttl() {
         let remedy =
             "use `Takeover::Evidence`, with a schema that was not created with `Leases::Row`";
         return guarantees.missing(
-            wanted,
+            guarantee,
             "takeovers wait for a dead holder's TTL to expire",
             remedy,
         );
@@ -41,15 +41,15 @@ fn sees_dead_holders(guarantees: Guarantees, connections: &Connections) -> Guara
         let found = "unresponsive connections time out sooner than the default TTL of 10 s";
         let remedy = "on Linux, set `connect_timeout` to at least your longest TTL; on other systems, use \
          a TTL of at most 4 s";
-        return guarantees.missing(wanted, found, remedy);
+        return guarantees.missing(guarantee, found, remedy);
     }
     if connections.direct_sessions().is_some() {
-        return guarantees.given(wanted, "the path to the server is direct");
+        return guarantees.given(guarantee, "the path to the server is direct");
     }
     let remedy = "connect to the server directly, or set `direct=true` if the proxy only translates \
      addresses and never closes connections itself";
     guarantees.missing(
-        wanted,
+        guarantee,
         "the connection goes through a pooler, proxy or address translation",
         remedy,
     )

@@ -90,9 +90,9 @@ impl PostgresBus {
     pub(super) async fn subscribe_to_channels(
         &self,
         topics: &[Topic],
-        any: &Topic,
+        first_topic: &Topic,
     ) -> Result<Box<dyn Feed>, BusError> {
-        let failed = |error: StoreError| error.into_bus_error("subscribe to", any);
+        let failed = |error: StoreError| error.into_bus_error("subscribe to", first_topic);
         let mut subscriptions = Vec::with_capacity(topics.len());
         for topic in topics {
             self.check_name("subscribe to", topic)?;
@@ -100,7 +100,7 @@ impl PostgresBus {
                 ChannelSubscription::open(self, topic.name()).await.map_err(failed)?;
             subscriptions.push(subscription);
         }
-        let (live, ..) = self.open_live_feed(topics).await.map_err(failed)?;
+        let (live, _) = self.open_live_feed(topics).await.map_err(failed)?;
         Ok(Box::new(ChannelFeed { live, _subscriptions: subscriptions }))
     }
 
@@ -134,34 +134,35 @@ impl PostgresBus {
     }
 
     fn check_name(&self, operation: &'static str, topic: &Topic) -> Result<(), BusError> {
-        let refused = match topic.name().len() {
+        let reason = match topic.name().len() {
             1..=MAX_CHANNEL_NAME if topic.name() == self.connections.schema.channel() => {
                 "this channel is reserved for Coordinator; use a topic instead".to_owned()
             }
             1..=MAX_CHANNEL_NAME => return Ok(()),
-            given => {
+            length => {
                 format!(
-                    "channel name is {given} bytes; Postgres allows 1 to {MAX_CHANNEL_NAME} bytes"
+                    "channel name is {length} bytes; Postgres allows 1 to {MAX_CHANNEL_NAME} bytes"
                 )
             }
         };
-        Err(BusError::rejected(operation, topic, refused))
+        Err(BusError::rejected(operation, topic, reason))
     }
 }
 
 /// Returns the payload as text, or an error if it can't be sent with NOTIFY.
 fn text_of(frame: &Frame) -> Result<&str, BusError> {
-    let given = frame.payload.len();
+    let rejected = |reason: String| BusError::rejected("publish to", &frame.topic, reason);
     let text = std::str::from_utf8(&frame.payload).ok().filter(|text| !text.contains('\0'));
-    match text {
-        Some(text) if given <= MAX_NOTIFY_PAYLOAD => Ok(text),
-        Some(_) => Err(format!(
-            "message is {given} bytes, but the NOTIFY limit is {MAX_NOTIFY_PAYLOAD}; store \
+    let Some(text) = text else {
+        let reason = "NOTIFY only accepts text; encode the message, for example as base64";
+        return Err(rejected(reason.to_owned()));
+    };
+    let length = text.len();
+    if length > MAX_NOTIFY_PAYLOAD {
+        return Err(rejected(format!(
+            "message is {length} bytes, but the NOTIFY limit is {MAX_NOTIFY_PAYLOAD}; store \
              it in a table and send its ID"
-        )),
-        None => {
-            Err("NOTIFY only accepts text; encode the message, for example as base64".to_owned())
-        }
+        )));
     }
-    .map_err(|error| BusError::rejected("publish to", &frame.topic, error))
+    Ok(text)
 }

@@ -42,7 +42,7 @@ async fn fetch_payload(
                     tracing::debug!(%error, "cannot fetch a spilled message; retrying");
                     sleep(RETRY_DELAY).await;
                 }
-                ended => return ended,
+                result => return result,
             }
         }
     });

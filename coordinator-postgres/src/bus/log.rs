@@ -72,16 +72,16 @@ impl Log {
         start: &Start,
     ) -> Result<ReadState, StoreError> {
         let log_topics = LogTopics::new(topics);
-        let (position, identity, at) = match start {
+        let (position, identity, timestamp) = match start {
             Start::Now => return self.head(topics).await,
             Start::Oldest => (LogPosition::oldest(self.cursors, &log_topics), None, 0),
             Start::After(cursor) => {
                 let parsed = cursor::read(cursor, self.cursors, &log_topics)
                     .map_err(StoreError::rejected)?;
-                (parsed.position, Some(parsed.identity), parsed.at)
+                (parsed.position, Some(parsed.identity), parsed.timestamp)
             }
         };
-        Ok(ReadState { log_topics, position, identity, at, already_committed: None })
+        Ok(ReadState { log_topics, position, identity, timestamp, already_committed: None })
     }
 }
 
@@ -103,7 +103,11 @@ pub(super) async fn until_used(
             async move { connections.call_row(IS_USED, &[]).await }
         });
         // On error, assume that the log is in use. Reading an empty log is harmless.
-        if !matches!(query.await, Ok(Ok(row)) if !row.get::<_, bool>(0)) {
+        let is_used = match query.await {
+            Ok(Ok(row)) => row.get(0),
+            Ok(Err(_)) | Err(_) => true,
+        };
+        if is_used {
             return;
         }
     }
@@ -132,16 +136,17 @@ pub(super) async fn record_use(connections: &Connections) -> Result<(), ConnectE
     }
     let retention = milliseconds(connections.config.retention);
     let uses_counter = connections.config.cursors == Cursors::Counter;
-    let note = format!(
+    let statement = format!(
         "with noted as (
             insert into {{schema}}.log_kept (retention, counted) values ($1, $2) on conflict do nothing returning 1
         ) select null::bigint, pg_catalog.pg_notify({{schema}}.channel(), '{}')::text from noted
         union all select k.retention, null from {{schema}}.log_kept as k where k.retention <> $1",
         NotificationKind::Log.payload(&first_use_subject())
     );
-    let rows = connections.call(&note, &[&retention, &uses_counter]).await.map_err(|error| {
-        ConnectError::Failed { doing: "record the message retention", source: error.into() }
-    })?;
+    let rows =
+        connections.call(&statement, &[&retention, &uses_counter]).await.map_err(|error| {
+            ConnectError::Failed { doing: "record the message retention", source: error.into() }
+        })?;
     let recorded = rows.first().and_then(|row| row.get::<_, Option<i64>>(0));
     // A longer recorded retention overrides the default, so it isn't a conflict.
     if let Some(theirs) = recorded

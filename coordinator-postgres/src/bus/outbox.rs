@@ -104,14 +104,14 @@ impl Outbox {
         if self.bus.commit_watcher.is_none() {
             return Err(rejected(NOT_DURABLE.into()));
         }
-        topic.check().map_err(|bad| rejected(bad.into()))?;
+        topic.check().map_err(|error| rejected(error.into()))?;
         let payload = message.encode().map_err(rejected)?;
         let scoped_topic = Topic::named(scoped(&self.group, "topic", topic.name()));
         // Give each message its own stream. Transactions can roll back or commit out of order, and
         // the resulting sequence gaps would look like message loss (U11).
         let instance = Instance::from_random(rand::random());
         let frame = Frame::new(scoped_topic, self.origin.clone(), instance, payload);
-        NewLogRow::new(&frame).map_err(|bad| rejected(bad.into()))
+        NewLogRow::new(&frame).map_err(|error| rejected(error.into()))
     }
 
     async fn insert(&self, tx: &mut impl PgTx, row: &NewLogRow) -> Result<u64, StoreError> {
@@ -126,8 +126,8 @@ impl Outbox {
             &row.age,
             &&row.payload[..],
         ];
-        let row = query_one(tx, &insert, &params).await?;
-        let xid: &str = row.try_get(0)?;
+        let inserted = query_one(tx, &insert, &params).await?;
+        let xid: &str = inserted.try_get(0)?;
         xid.parse().map_err(StoreError::rejected)
     }
 }

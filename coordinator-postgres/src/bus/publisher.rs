@@ -100,7 +100,7 @@ struct PublishBatch {
 pub(super) struct Publisher {
     connections: Arc<Connections>,
     connection: AsyncMutex<ConnectionSlot>,
-    waiting: Mutex<Vec<Job>>,
+    queue: Mutex<Vec<Job>>,
     /// Held during a round trip, so that batches are sent in order (U2).
     turn: Arc<AsyncMutex<()>>,
     room: Semaphore,
@@ -110,7 +110,7 @@ pub(super) struct Publisher {
 /// The current connection and any pending attempt to replace it.
 #[derive(Debug, Default)]
 struct ConnectionSlot {
-    last: Option<Arc<Connection>>,
+    current: Option<Arc<Connection>>,
     dialing: Dial<Connection, StoreError>,
 }
 
@@ -119,7 +119,7 @@ impl Publisher {
         let publisher = Arc::new(Self {
             connections,
             connection: AsyncMutex::default(),
-            waiting: Mutex::default(),
+            queue: Mutex::default(),
             turn: Arc::default(),
             room: Semaphore::new(MAX_WAITING_BYTES),
             throttle: NotifyThrottle::default(),
@@ -157,7 +157,7 @@ impl Publisher {
     /// which would be stale by the next flush (E16).
     pub(super) async fn submit(self: &Arc<Self>, content: JobContent) -> Result<(), StoreError> {
         let (sender, mut response) = oneshot::channel();
-        self.waiting.lock().push(Job { content, response: sender });
+        self.queue.lock().push(Job { content, response: sender });
         let response = tokio::select! {
             biased;
             response = &mut response => response,
@@ -184,7 +184,7 @@ impl Publisher {
     /// Sends all queued jobs in one round trip.
     async fn flush(self: &Arc<Self>, turn: OwnedMutexGuard<()>) {
         let connection = self.connection().await;
-        let jobs = std::mem::take(&mut *self.waiting.lock());
+        let jobs = std::mem::take(&mut *self.queue.lock());
         let connection = match connection {
             Ok(connection) => connection,
             Err(error) => {
@@ -228,9 +228,9 @@ impl Publisher {
 
     /// Returns the open connection, or opens one.
     async fn connection(&self) -> Result<Arc<Connection>, StoreError> {
-        let ConnectionSlot { last, dialing } = &mut *self.connection.lock().await;
-        last.take_if(|connection| connection.session.is_ended());
-        if let Some(connection) = last {
+        let ConnectionSlot { current, dialing } = &mut *self.connection.lock().await;
+        current.take_if(|connection| connection.session.is_ended());
+        if let Some(connection) = current {
             return Ok(connection.clone());
         }
         let dial = || {
@@ -244,7 +244,7 @@ impl Publisher {
         }
         let connection = Arc::new(connection);
         if !self.connections.target.closer.is_closed() {
-            *last = Some(connection.clone());
+            *current = Some(connection.clone());
         }
         Ok(connection)
     }
@@ -266,7 +266,7 @@ fn pack_jobs(charset: Charset, jobs: Vec<Job>) -> (PublishBatch, Vec<ResponseSen
                     match encoding {
                         Encoding::Whole => packer.whole(frame),
                         Encoding::Fragments => packer.fragments(frame),
-                        Encoding::Reference(to) => packer.reference(frame, *to),
+                        Encoding::Reference(reference) => packer.reference(frame, *reference),
                     }
                 }
             }
@@ -361,8 +361,10 @@ impl Connection {
     async fn dial(connections: &Connections) -> Result<Self, StoreError> {
         let started = Instant::now();
         // Poolers reject our startup options.
-        let options =
-            connections.listener().map(|_| options_without_idle_limit(&connections.config));
+        let options = connections
+            .listener()
+            .is_some()
+            .then(|| options_without_idle_limit(&connections.config));
         let session = connections.target.dial(options).await.map_err(StoreError::unavailable)?;
         let limit = connections.config.connect_timeout;
         timeout(limit, Self::prepare(session, connections, started))
@@ -427,8 +429,8 @@ impl Connection {
     /// this takes one round trip.
     async fn send(&self, batch: &PublishBatch) -> Result<(), StoreError> {
         let bytes: usize = batch.rows.iter().map(|row| row.payload.len()).sum();
-        let large = u64::try_from(bytes / MIN_BYTES_PER_SECOND).unwrap_or(u64::MAX);
-        let limit = SEND_TIMEOUT + Duration::from_secs(large);
+        let upload_seconds = u64::try_from(bytes / MIN_BYTES_PER_SECOND).unwrap_or(u64::MAX);
+        let limit = SEND_TIMEOUT + Duration::from_secs(upload_seconds);
         let round_trip = pin!(async {
             self.notify(&batch.packets).await?;
             if batch.rows.is_empty() && batch.notify_topics.is_empty() {
@@ -482,7 +484,10 @@ impl Connection {
     async fn query(&self, sql: &Sql, parameters: &[&dyn Param]) -> Result<Vec<Row>, StoreError> {
         match sql {
             Sql::Prepared(statement) => {
-                let values = column(parameters, |parameter| parameter.typed().0);
+                let values = column(parameters, |parameter| {
+                    let (value, _) = parameter.typed();
+                    value
+                });
                 let request = self.session.client().query(statement, &values);
                 self.session.confirm(request).await
             }

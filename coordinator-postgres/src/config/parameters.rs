@@ -37,11 +37,11 @@ impl PostgresConfig {
     fn take_parameters(&mut self, query: &mut Query) -> UrlResult {
         // These two are also libpq parameters. For compatibility, a value set in code takes
         // precedence.
-        let unset = Self::new("");
-        if self.application_name == unset.application_name {
+        let defaults = Self::new("");
+        if self.application_name == defaults.application_name {
             query.set("application_name", &mut self.application_name)?;
         }
-        if self.connect_timeout == unset.connect_timeout {
+        if self.connect_timeout == defaults.connect_timeout {
             query.set("connect_timeout", &mut self.connect_timeout)?;
             if self.connect_timeout.is_zero() {
                 self.connect_timeout = Duration::MAX;

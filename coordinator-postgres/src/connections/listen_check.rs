@@ -26,6 +26,6 @@ pub(super) async fn loses_notifications(
         let session = control.session().await?;
         session.query("select pg_catalog.pg_notify($1, $2)", &[&channel, &payload]).await
     };
-    matches!(lenient_timeout(TIMEOUT, send).await, Ok(Ok(_)))
-        && lenient_timeout(TIMEOUT, waiter.notified()).await.is_err()
+    let was_sent = matches!(lenient_timeout(TIMEOUT, send).await, Ok(Ok(_)));
+    was_sent && lenient_timeout(TIMEOUT, waiter.notified()).await.is_err()
 }

@@ -28,7 +28,7 @@ impl Connections {
         while !session.is_ended() {
             if !session.has_responded_within(PATIENCE) {
                 let round = timeout(ROUND_TIMEOUT, Box::pin(self.finds_successor(session)));
-                if round.await == Ok(Some(true)) {
+                if round.await == Ok(true) {
                     return;
                 }
             }
@@ -36,12 +36,19 @@ impl Connections {
         }
     }
 
-    async fn finds_successor(&self, session: &Session) -> Option<bool> {
-        let other = self.target.dial_other_primary(session).await?;
-        let rows = other.query(&self.sql("select {schema}.memory()"), &[]).await.ok()?;
-        let theirs: String = rows.first()?.try_get(0).ok()?;
-        let (_, ours) = self.facts().control?;
-        Some(succeeds(&theirs, &ours.data))
+    async fn finds_successor(&self, session: &Session) -> bool {
+        let Some(candidate) = self.target.dial_other_primary(session).await else {
+            return false;
+        };
+        let Some(identity) = self.store_identity_of(&candidate).await else {
+            return false;
+        };
+        self.facts().control.is_some_and(|control| succeeds(&identity, &control.identity.data))
+    }
+
+    async fn store_identity_of(&self, session: &Session) -> Option<String> {
+        let rows = session.query(&self.sql("select {schema}.memory()"), &[]).await.ok()?;
+        rows.first()?.try_get(0).ok()
     }
 }
 
@@ -50,7 +57,8 @@ impl Connections {
 fn succeeds(theirs: &str, ours: &str) -> bool {
     let mut theirs = theirs.split('/');
     let mut ours = ours.split('/');
-    theirs.next() == ours.next() && theirs.next() > ours.next()
+    let is_same_cluster = theirs.next() == ours.next();
+    is_same_cluster && theirs.next() > ours.next()
 }
 
 #[cfg(test)]

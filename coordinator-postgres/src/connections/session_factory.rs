@@ -9,7 +9,7 @@ use coordinator_core::StoreId;
 use tokio::sync::Notify;
 use tokio::time::{Instant, interval_at, sleep};
 
-use super::{ServerFacts, listen_check, quote_identifier};
+use super::{ControlFacts, ListenerFacts, ServerFacts, listen_check, quote_identifier};
 use crate::config::{PostgresConfig, Spill};
 use crate::data_check::DataCheck;
 use crate::error::ConnectError;
@@ -67,7 +67,7 @@ pub(crate) async fn dial_control(
 }
 
 /// A listening session that has only logged in.
-type Dialed = Result<(Session, ServerInfo), ConnectError>;
+type DialedListener = Result<(Session, ServerInfo), ConnectError>;
 
 pub(super) struct SessionFactory {
     pub(super) config: PostgresConfig,
@@ -86,7 +86,7 @@ impl SessionFactory {
     /// identity.
     pub(super) fn store_id(&self) -> StoreId {
         let control = self.facts.lock().control.clone();
-        let data = control.map_or_else(String::new, |(_, identity)| identity.data);
+        let data = control.map_or_else(String::new, |control| control.identity.data);
         // Omit the timeline, because a promoted standby is the same store.
         let cluster = data.split('/').next().unwrap_or_default();
         let database = self.target.params().config.get_dbname().unwrap_or("");
@@ -96,15 +96,18 @@ impl SessionFactory {
 
     /// Opens the first control session, and migrates the schema. While the server checks its data,
     /// also opens the connection for [`first_listener`](Self::first_listener).
-    pub(super) async fn first_control(&self) -> Result<(Session, Option<Dialed>), ConnectError> {
+    pub(super) async fn first_control(
+        &self,
+    ) -> Result<(Session, Option<DialedListener>), ConnectError> {
         let session = dial_control(&self.target, &self.config).await?.session;
         let handshake = server_info::handshake(&session, &self.target);
         let server_info = self.with_setup_timeout(handshake).await?;
         if server_info.is_standby {
             read_only::warn_about_standby(&self.target.hosts_for_display());
         }
-        let pooled = server_info::reject_pooler(&session, &server_info, &self.target).is_err();
-        let version = schema::prepare(session.client(), &self.schema, &self.config, pooled).await?;
+        let is_pooled = server_info::reject_pooler(&session, &server_info, &self.target).is_err();
+        let version =
+            schema::prepare(session.client(), &self.schema, &self.config, is_pooled).await?;
         self.data_check.set_schema_version(version);
         let setup = self.with_setup_timeout(self.set_up_control(&session, server_info));
         let listener = async {
@@ -192,7 +195,7 @@ impl SessionFactory {
         let settings = settings?;
 
         let mut facts = self.facts.lock();
-        facts.control = Some((server_info, identity));
+        facts.control = Some(ControlFacts { server_info, identity });
         facts.settings = Some(settings);
         drop(facts);
         self.target.control_session_started();
@@ -220,20 +223,20 @@ impl SessionFactory {
     /// may have reused that PID.
     async fn terminate_previous(&self, session: &Session) {
         let facts = self.facts.lock().clone();
-        let (Some(_), Some((previous, _))) = (facts.listener, facts.control) else {
+        let (Some(_), Some(previous)) = (facts.listener, facts.control) else {
             return;
         };
-        let Some(port) = previous.client.map(|client| client.port()) else {
+        let Some(port) = previous.server_info.client.map(|client| client.port()) else {
             return;
         };
         let is_previous = format!("client_port = {port}");
-        let terminate = session.client().terminate(previous.pid, &is_previous);
+        let terminate = session.client().terminate(previous.server_info.pid, &is_previous);
         drop(session.confirm(terminate).await);
     }
 
     pub(super) async fn first_listener(
         &self,
-        dialed: Option<Dialed>,
+        dialed: Option<DialedListener>,
         control: &ReconnectingSession,
     ) -> Result<Option<Session>, ConnectError> {
         let mut listener = match dialed {
@@ -242,7 +245,8 @@ impl SessionFactory {
             Some(Ok((session, info))) => self.with_setup_timeout(self.listen(session, info)).await,
             Some(Err(error)) => Err(error),
         };
-        if listener.as_ref().is_ok_and(Session::has_substitute_pid)
+        let is_proxied = listener.as_ref().is_ok_and(Session::has_substitute_pid);
+        if is_proxied
             && listen_check::loses_notifications(control, &self.notifier, &self.schema).await
         {
             self.facts.lock().listener = None;
@@ -303,7 +307,7 @@ impl SessionFactory {
         .await
     }
 
-    async fn dial_listener(&self) -> Dialed {
+    async fn dial_listener(&self) -> DialedListener {
         let session = self.target.dial(Some(options(&self.config))).await?;
         let handshake = server_info::handshake(&session, &self.target);
         let server_info = self.with_setup_timeout(handshake).await?;
@@ -321,28 +325,28 @@ impl SessionFactory {
         // The shared lock marks the schema as in use for the lifetime of the session (I5).
         let channel = self.schema.channel();
         let fleet_lock = self.schema.fleet_lock();
-        let mut start = vec![
+        let mut statements = vec![
             format!("listen \"{channel}\""),
             format!("select pg_catalog.pg_advisory_lock_shared({fleet_lock})"),
         ];
         if self.data_check.has_watches() {
             let watching = self.schema.watching_lock();
-            start.push(format!("select pg_catalog.pg_advisory_lock_shared({watching})"));
+            statements.push(format!("select pg_catalog.pg_advisory_lock_shared({watching})"));
         }
         for channel in self.notifier.channels() {
-            start.push(format!("listen {}", quote_identifier(&channel)));
+            statements.push(format!("listen {}", quote_identifier(&channel)));
         }
-        let start = start.join("; ");
+        let setup = statements.join("; ");
 
-        let server_run = session.tag(&self.schema.sql(SERVER_RUN));
+        let server_run_query = session.tag(&self.schema.sql(SERVER_RUN));
         let client = session.client();
-        let (server_run, ()) = tokio::try_join!(
+        let (row, ()) = tokio::try_join!(
             biased;
-            client.query_typed_one(&server_run, &[]),
-            client.batch_execute(&start),
+            client.query_typed_one(&server_run_query, &[]),
+            client.batch_execute(&setup),
         )
         .map_err(|error| ConnectError::failed("listen", error))?;
-        self.facts.lock().listener = Some((server_info, server_run.get(0)));
+        self.facts.lock().listener = Some(ListenerFacts { server_info, server_run: row.get(0) });
         Ok(session)
     }
 }
@@ -423,8 +427,8 @@ async fn probe(
         // The response arrives after any notifications that the server is still sending.
         let received = || notifier.notifications();
         let reason = match timeout_without_progress(PROBE_TIMEOUT, received, response).await {
-            Some(Ok(true)) => DEMOTED,
-            Some(Ok(false)) => continue,
+            Some(Ok(checked)) if checked.is_standby => DEMOTED,
+            Some(Ok(_)) => continue,
             // Even an error shows that the server is responding.
             Some(Err(error)) if error.as_db_error().is_some() => continue,
             Some(Err(_)) | None => "the health check got no response",

@@ -40,7 +40,7 @@ impl Quarantines {
     pub(crate) fn renewed_under(&self, id: &str) {
         let mut current = self.current.lock();
         match &*current {
-            Current::Named(known) if known == id => return,
+            Current::Named(current_id) if current_id == id => return,
             Current::Unnamed => {}
             Current::None | Current::Named(_) => {
                 self.announced_at.send_replace(Some(Instant::now()));

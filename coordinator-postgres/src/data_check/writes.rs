@@ -21,10 +21,12 @@ struct Write {
 impl Writes {
     pub(super) fn record(&mut self, identity: &str, position: Option<i64>) {
         let mut write = Write { position, acknowledged_at: Instant::now() };
-        if let Some(last) = self.0.get_mut(identity) {
+        if let Some(previous) = self.0.get_mut(identity) {
             // Concurrent requests can be recorded out of order.
-            write.position = position.and(position.max(last.position));
-            *last = write;
+            if position.is_some() {
+                write.position = position.max(previous.position);
+            }
+            *previous = write;
         } else {
             self.0.insert(identity.to_owned(), write);
         }

@@ -22,34 +22,35 @@ pub(super) struct Horizon {
     generation: String,
     highest: Option<i64>,
     /// The candidate of the last observation that listed the writers.
-    listed: Option<i64>,
+    last_candidate: Option<i64>,
     /// For each open writer, an ID that is below all of the writer's own.
     floors: BTreeMap<String, Option<i64>>,
 }
 
 impl Horizon {
-    pub(super) fn record(&mut self, seen: Observation) {
-        if seen.generation != self.generation || seen.candidate < self.listed {
-            *self = Self { generation: seen.generation, ..Self::default() };
+    pub(super) fn record(&mut self, observation: Observation) {
+        if observation.generation != self.generation || observation.candidate < self.last_candidate
+        {
+            *self = Self { generation: observation.generation, ..Self::default() };
         }
-        self.highest = seen.highest;
-        let Some(writers) = seen.writers else {
+        self.highest = observation.highest;
+        let Some(writers) = observation.writers else {
             return;
         };
         // A writer that wasn't in the last list draws IDs above that list's candidate.
         self.floors = writers
             .into_iter()
             .map(|writer| {
-                let floor = self.floors.get(&writer).copied().unwrap_or(self.listed);
+                let floor = self.floors.get(&writer).copied().unwrap_or(self.last_candidate);
                 (writer, floor)
             })
             .collect();
-        self.listed = seen.candidate;
+        self.last_candidate = observation.candidate;
     }
 
     /// Returns the ID up to which all rows are final.
     pub(super) fn safe(&self) -> Option<i64> {
-        self.floors.values().copied().min().unwrap_or(self.listed)
+        self.floors.values().copied().min().unwrap_or(self.last_candidate)
     }
 
     /// Returns whether there are committed rows that can't be read yet.
@@ -62,7 +63,7 @@ impl Horizon {
         let safe = self.safe();
         self.floors
             .iter()
-            .filter(|&(_, &floor)| floor == safe && floor < self.listed)
+            .filter(|&(_, &floor)| floor == safe && floor < self.last_candidate)
             .map(|(writer, _)| writer.clone())
             .collect()
     }

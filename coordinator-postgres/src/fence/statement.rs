@@ -77,7 +77,9 @@ impl FenceStatement {
                 lease: self.lease.store.clone(),
                 found: "the transaction's database has no such schema".to_owned(),
             },
+            // A serialization failure or a deadlock.
             Some("40001" | "40P01") => FenceError::Conflict { key, source },
+            // Anything but a connection error or an operator intervention.
             Some(code) if !code.starts_with("08") && !code.starts_with("57") => {
                 FenceError::Rejected { key, source }
             }

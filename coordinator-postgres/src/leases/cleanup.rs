@@ -55,19 +55,21 @@ async fn run(connections: Arc<Connections>) {
 
 async fn round(connections: &Connections, interval: Duration) -> Result<(), StoreError> {
     let lock_key = lock_key(&connections.schema);
-    let every = milliseconds(interval);
+    let interval_ms = milliseconds(interval);
     // Usually either no round is due or a single batch is enough, so run the first batch on the
     // control session to avoid opening a pool connection.
-    let mut row = Row::TokioPostgres(connections.call_row(SWEEP, &[&lock_key, &every]).await?);
+    let mut row =
+        Row::TokioPostgres(connections.call_row(SWEEP, &[&lock_key, &interval_ms]).await?);
     let mut deleted = 0_i64;
     let mut shortened = 0_i64;
     loop {
         deleted += row.try_get::<i64>(0)?;
         shortened += row.try_get::<i64>(2)?;
-        if !row.try_get::<bool>(1)? {
+        let has_more: bool = row.try_get(1)?;
+        if !has_more {
             break;
         }
-        let mut rows = connections.pool.rows(SWEEP, &[&lock_key, &every]).await?;
+        let mut rows = connections.pool.rows(SWEEP, &[&lock_key, &interval_ms]).await?;
         row = rows.pop().ok_or_else(|| StoreError::unreadable("no rows"))?;
     }
     if shortened > 0 {

@@ -21,7 +21,7 @@ const PROMISE_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct LossDetector {
-    last: tokio::sync::Mutex<Option<LastCheck>>,
+    last_check: tokio::sync::Mutex<Option<LastCheck>>,
     _poll: Option<AbortOnDropHandle<()>>,
     _verify_promise: AbortOnDropHandle<()>,
 }
@@ -36,7 +36,7 @@ impl LossDetector {
     pub(super) fn start(connections: &Arc<Connections>) -> Self {
         let must_poll = connections.listener().is_none() && !connections.config.is_read_only;
         Self {
-            last: tokio::sync::Mutex::default(),
+            last_check: tokio::sync::Mutex::default(),
             _poll: must_poll.then(|| connections.spawn_while_open(poll)),
             _verify_promise: connections.spawn_while_open(verify_promise),
         }
@@ -47,15 +47,15 @@ impl LossDetector {
     /// safe.
     pub(super) async fn check(&self, connections: &Connections) -> bool {
         let requested_at = Instant::now();
-        let mut last = self.last.lock().await;
-        if let Some(LastCheck { started_at, is_quarantined }) = *last
+        let mut last_check = self.last_check.lock().await;
+        if let Some(LastCheck { started_at, is_quarantined }) = *last_check
             && started_at > requested_at
         {
             return is_quarantined;
         }
         let started_at = Instant::now();
         let is_quarantined = run(connections, connections.data_check.begin()).await;
-        *last = Some(LastCheck { started_at, is_quarantined });
+        *last_check = Some(LastCheck { started_at, is_quarantined });
         is_quarantined
     }
 }

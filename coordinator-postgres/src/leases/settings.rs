@@ -26,15 +26,17 @@ const SET_LOSSLESS: &str = "select {schema}.set_lossless($1)";
 const RESTORED: &str = "select {schema}.restored()";
 
 pub(super) async fn status(connections: &Connections) -> Result<StoreStatus, StoreError> {
-    let mut is_current = !connections.data_check.is_version_3();
+    let mut has_store_status = !connections.data_check.is_version_3();
     if connections.config.is_read_only {
         let row = connections.call_row(read_only::STATUS_SOURCE, &[]).await?;
-        if !row.read::<bool>(0)? {
+        let has_data: bool = row.read(0)?;
+        if !has_data {
             return Ok(emptied(connections.config.max_ttl));
         }
-        is_current = row.read(1)?;
+        has_store_status = row.read(1)?;
     }
-    let statement = if is_current { STATUS } else { STATUS_V3 };
+
+    let statement = if has_store_status { STATUS } else { STATUS_V3 };
     let row = connections.call_row(statement, &[]).await?;
     let mut status = StoreStatus::new(Duration::from_millis(unsigned(row.read(0)?)));
     status.lossless = row.read(1)?;
@@ -67,20 +69,20 @@ pub(super) async fn change(
             )));
         }
         StoreChange::RaiseMaxTtl(max_ttl) => {
-            let wanted = milliseconds(max_ttl);
+            let max_ttl_millis = milliseconds(max_ttl);
             let ours = connections.config.max_ttl;
             if max_ttl > Duration::from_hours(24) {
                 return Err(StoreError::rejected("max_ttl is limited to 24h"));
             }
             // This process would be locked out, and so would any other with the same URL (I4).
-            if wanted > milliseconds(ours) {
+            if max_ttl_millis > milliseconds(ours) {
                 return Err(StoreError::rejected(format!(
                     "this process has a max_ttl of {ours:?}; first set `max_ttl_seconds={}` in \
                      the URL of every process, including this one",
                     max_ttl.as_millis().div_ceil(1_000)
                 )));
             }
-            connections.call(RAISE_MAX_TTL, &[&wanted]).await?
+            connections.call(RAISE_MAX_TTL, &[&max_ttl_millis]).await?
         }
         StoreChange::Lossless(promised) => connections.call(SET_LOSSLESS, &[&promised]).await?,
         StoreChange::Restored => connections.call(RESTORED, &[]).await?,

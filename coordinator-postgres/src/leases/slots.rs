@@ -24,7 +24,7 @@ pub(super) async fn holders(
 ) -> Result<Vec<Option<Holder>>, StoreError> {
     let mut holders = vec![None; ids.len()];
     for row in connections.call_prepared(HOLDERS, &[&ids.to_vec()]).await? {
-        let index = index(&row, ids)?;
+        let index = lease_index(&row, ids)?;
         let mut response = LeaseResponse::read(&row)?;
         clock_step::shorten(connections, ids[index], &mut response).await;
         holders[index] = Some(response.holder());
@@ -32,7 +32,7 @@ pub(super) async fn holders(
     Ok(holders)
 }
 
-/// Q8.
+/// Gives each free slot a new token, and returns which of `ids` were vacated (Q8).
 pub(super) async fn vacate(
     connections: &Connections,
     ids: Vec<Uuid>,
@@ -68,7 +68,7 @@ pub(super) async fn any_changed(
 }
 
 /// Converts a row's `place` to an index into `ids`.
-pub(super) fn index(row: &Row, ids: &[Uuid]) -> Result<usize, StoreError> {
+pub(super) fn lease_index(row: &Row, ids: &[Uuid]) -> Result<usize, StoreError> {
     let place: i64 = row.read(0)?;
     usize::try_from(place - 1)
         .ok()

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use uuid::Uuid;
 
 use super::batches::LeaseResponse;
-use super::slots::index;
+use super::slots::lease_index;
 use super::{clock_step, lease_ids};
 use crate::connections::Connections;
 use crate::notifier::NotificationKind;
@@ -49,33 +49,37 @@ async fn unannounced_change(
 ) -> Result<usize, StoreError> {
     let advisory_keys = column(keys, |key| connections.schema.advisory_key("lock", key.as_str()));
     let parameters: [&dyn Param; _] = [&ids, &advisory_keys];
-    let began = Instant::now();
+    let started_at = Instant::now();
     let mut retry = RowLockRetry::default();
-    let mut busy = Vec::new();
+    let mut locked_rows = Vec::new();
     loop {
         let sent_at = Instant::now();
-        let were_busy = std::mem::take(&mut busy);
+        let previously_locked = std::mem::take(&mut locked_rows);
         let mut first_expiry = (Duration::MAX, 0);
         for row in connections.call_prepared(WATCH, &parameters).await? {
-            let index = index(&row, &ids)?;
+            let index = lease_index(&row, &ids)?;
             let mut response = LeaseResponse::read(&row)?;
             match response.verdict {
                 Verdict::Held => {
                     clock_step::shorten(connections, ids[index], &mut response).await;
                     first_expiry = first_expiry.min((response.free_in(), index));
                 }
-                Verdict::Unwatched if response.free_in() <= began.elapsed() => return Ok(index),
+                Verdict::Unwatched if response.free_in() <= started_at.elapsed() => {
+                    return Ok(index);
+                }
                 Verdict::Unwatched => {}
-                Verdict::RowLocked => busy.push(index),
+                Verdict::RowLocked => locked_rows.push(index),
                 other => return Err(other.unexpected()),
             }
         }
-        if let Some(changed) = were_busy.into_iter().find(|index| !busy.contains(index)) {
+        if let Some(changed) =
+            previously_locked.into_iter().find(|index| !locked_rows.contains(index))
+        {
             return Ok(changed);
         }
 
         let next_request = async {
-            if busy.is_empty() {
+            if locked_rows.is_empty() {
                 sleep_until(sent_at + EXTEND_INTERVAL).await;
             } else {
                 retry.wait().await;

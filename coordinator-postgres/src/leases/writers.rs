@@ -17,7 +17,7 @@ use crate::store_error::StoreError;
 /// time out and retry well within a TTL.
 #[derive(Debug, Default)]
 pub(super) struct BlockingWriters {
-    since: Mutex<BTreeMap<(Instance, ClaimId), Instant>>,
+    blocked_since: Mutex<BTreeMap<(Instance, ClaimId), Instant>>,
     /// Limits the check to one extra connection. The check is skipped if this mutex is already
     /// locked.
     report_mutex: Arc<tokio::sync::Mutex<()>>,
@@ -37,12 +37,12 @@ impl BlockingWriters {
         let grant = (claim.instance, claim.id);
         loop {
             let since = {
-                let mut since = self.since.lock();
-                since.retain(|_, since| since.elapsed() < connections.config.max_ttl * 2);
-                *since.entry(grant).or_insert_with(Instant::now)
+                let mut blocked_since = self.blocked_since.lock();
+                blocked_since.retain(|_, since| since.elapsed() < connections.config.max_ttl * 2);
+                *blocked_since.entry(grant).or_insert_with(Instant::now)
             };
             sleep_until(since + claim.ttl * 9 / 10).await;
-            self.since.lock().insert(grant, Instant::now());
+            self.blocked_since.lock().insert(grant, Instant::now());
 
             let runtime = &connections.runtime;
             let connections = connections.clone();
@@ -67,7 +67,7 @@ impl BlockingWriters {
 
     /// Stops tracking a grant that is no longer blocked.
     pub(super) fn forget(&self, claim: &Claim) {
-        self.since.lock().remove(&(claim.instance, claim.id));
+        self.blocked_since.lock().remove(&(claim.instance, claim.id));
     }
 }
 

@@ -90,31 +90,38 @@ pub(super) async fn stop(connections: &Connections, session: Session) {
     drop(timeout(STOP_TIMEOUT, connections.call(CANCEL, &[&session.pid()])).await);
 }
 
+/// A change that interrupts the watch.
+enum Change {
+    /// A different process is now next in the ring.
+    Ring,
+    /// We have a new liveness lock.
+    OwnLock,
+}
+
 /// Watches one process until it dies or the ring changes.
 async fn watch_next(
     connections: &Connections,
     session: &mut Option<Session>,
 ) -> Result<(), StoreError> {
     let mut liveness_lock = connections.liveness_lock.subscribe();
-    let Some(own) = *liveness_lock.borrow_and_update() else {
+    let Some(own_lock) = *liveness_lock.borrow_and_update() else {
         drop(liveness_lock.changed().await);
         return Ok(());
     };
 
     // Notified when the next process in the ring changes.
-    let subject = Uuid::from_u128(u128::from(own.cast_unsigned()));
+    let subject = Uuid::from_u128(u128::from(own_lock.cast_unsigned()));
     let mut ring_changed = connections.listen(NotificationKind::Lease, subject);
-    let row = connections.call_row(NEXT_PROCESS, &[&own]).await?;
-    let next: Option<i64> = row.read(0)?;
+    let row = connections.call_row(NEXT_PROCESS, &[&own_lock]).await?;
+    let next_lock: Option<i64> = row.read(0)?;
     let mut reconnected = liveness_lock.clone();
-    // True if our own lock changed, or false if the ring changed.
     let changed = async {
         tokio::select! {
-            _ = ring_changed.notified() => false,
-            _ = liveness_lock.changed() => true,
+            _ = ring_changed.notified() => Change::Ring,
+            _ = liveness_lock.changed() => Change::OwnLock,
         }
     };
-    let Some(next) = next else {
+    let Some(next_lock) = next_lock else {
         // We are the only process left. Another watcher may have marked a process as dead and then
         // crashed before ending that process's members.
         let all_ended: bool = connections.call_row(END_DEAD_MEMBERS, &[]).await?.read(0)?;
@@ -134,30 +141,32 @@ async fn watch_next(
         };
         *session = Some(dialed.map_err(|error| StoreError::unavailable(error.to_string()))?);
     }
-    let Some(watching) = session else {
+    let Some(watch_session) = session else {
         return Ok(());
     };
 
     let statement = connections.sql(WATCH_PROCESS);
     let interval = milliseconds(WATCH_INTERVAL);
-    let parameters: [&dyn Param; _] = [&next, &interval];
+    let parameters: [&dyn Param; _] = [&next_lock, &interval];
     let response = {
-        let mut waits = std::pin::pin!(watching.query(&statement, &parameters));
+        let mut request = std::pin::pin!(watch_session.query(&statement, &parameters));
         tokio::select! {
-            response = &mut waits => Some(response?),
+            response = &mut request => Some(response?),
             // The connection has gone silent (T8).
             () = sleep(WATCH_INTERVAL + IDLE_TIMEOUT) => None,
-            // A new lock means that we reconnected, possibly to a different server.
-            has_new_lock = changed => {
-                if has_new_lock { None } else { cancel(connections, watching, waits).await? }
-            }
+            change = changed => match change {
+                Change::Ring => cancel(connections, watch_session, request).await?,
+                // A new lock means that we reconnected, possibly to a different server.
+                Change::OwnLock => None,
+            },
         }
     };
     let Some(response) = response else {
         *session = None;
         return Ok(());
     };
-    if response.first().is_some_and(|row| row.get(0)) {
+    let has_exited = response.first().is_some_and(|row| row.get(0));
+    if has_exited {
         info!("another process has exited; its leases can be taken over");
     }
     Ok(())

@@ -15,6 +15,9 @@ use crate::query::{ReadColumn as _, column};
 use crate::store_error::{StoreError, unsigned};
 use crate::verdict::Verdict;
 
+/// The earlier columns of a membership response describe the verdict and the group.
+const FIRST_MEMBER_COLUMN: usize = 10;
+
 /// A profile flattened into statement parameters.
 #[derive(Debug, Default)]
 pub(super) struct FlatProfile<'a> {
@@ -140,15 +143,16 @@ struct Columns<'a> {
 
 impl<'a> Columns<'a> {
     fn take<T: FromSql<'a>>(&mut self) -> Result<T, StoreError> {
+        let column = self.next;
         self.next += 1;
-        self.row.read(self.next - 1)
+        self.row.read(column)
     }
 }
 
 /// Decodes a member and its expiry or end time, if the row contains one.
 fn read_member(row: &Row) -> Result<Option<(Member, u64)>, StoreError> {
-    let mut columns = Columns { row, next: 10 };
-    let at = columns.take::<Option<i64>>()?;
+    let mut columns = Columns { row, next: FIRST_MEMBER_COLUMN };
+    let ends_at = columns.take::<Option<i64>>()?;
     let Some(name) = columns.take::<Option<&str>>()? else {
         return Ok(None);
     };
@@ -163,7 +167,7 @@ fn read_member(row: &Row) -> Result<Option<(Member, u64)>, StoreError> {
     member.state = state(&mut columns, evicted)?;
     member.profile = profile(&mut columns)?;
     member.report = report(&mut columns)?;
-    Ok(Some((member, unsigned(at.unwrap_or_default()))))
+    Ok(Some((member, unsigned(ends_at.unwrap_or_default()))))
 }
 
 /// Decodes a member's state. The durations are filled in later, when the snapshot is built.

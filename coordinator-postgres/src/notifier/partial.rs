@@ -20,7 +20,7 @@ pub(super) struct PartialMessages {
 #[derive(Debug)]
 struct PartialMessage {
     sequence: u64,
-    next: u64,
+    next_index: u64,
     count: u64,
     bytes: Vec<u8>,
 }
@@ -31,25 +31,25 @@ impl PartialMessages {
     pub(super) fn add(&mut self, fragment: Fragment) -> Option<Frame> {
         let Fragment { index, count, mut frame } = fragment;
         let stream = (frame.instance, frame.topic.clone(), frame.stream);
-        let mut partial = self.streams.remove(&stream);
-        if index == 1 {
-            partial = Some(PartialMessage {
-                sequence: frame.sequence,
-                next: 1,
-                count,
-                bytes: Vec::new(),
-            });
+        let previous = self.streams.remove(&stream);
+        let mut partial = if index == 1 {
+            PartialMessage { sequence: frame.sequence, next_index: 1, count, bytes: Vec::new() }
+        } else {
+            previous?
+        };
+        let is_next_fragment = partial.sequence == frame.sequence
+            && partial.next_index == index
+            && partial.count == count;
+        if !is_next_fragment || partial.bytes.len() + frame.payload.len() > MAX_FRAGMENTED {
+            return None;
         }
-        let mut partial = partial.filter(|partial| {
-            (partial.sequence, partial.next, partial.count) == (frame.sequence, index, count)
-                && partial.bytes.len() + frame.payload.len() <= MAX_FRAGMENTED
-        })?;
+
         partial.bytes.extend_from_slice(&frame.payload);
         if index == count {
             frame.payload = partial.bytes.into();
             return Some(frame);
         }
-        partial.next += 1;
+        partial.next_index += 1;
         if self.streams.len() >= MAX_PARTIALS {
             self.streams.pop_first();
         }

@@ -203,7 +203,10 @@ proptest! {
         packer.reference(&message("").sequence(4), Reference { row, bytes });
         packer.whole(&message("after").sequence(5));
         let decoded = read(&packer.take()[0]).unwrap();
-        let reference = Item::Reference(Reference { row, bytes }, message("").sequence(4));
+        let reference = Item::Reference {
+            reference: Reference { row, bytes },
+            frame: message("").sequence(4),
+        };
         prop_assert_eq!(&decoded[0], &reference);
         prop_assert_eq!(&decoded[1], &Item::Whole(message("after").sequence(5)));
     }

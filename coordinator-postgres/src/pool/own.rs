@@ -120,8 +120,8 @@ impl OwnPool {
             }
         };
         lenient_timeout(ACQUIRE_TIMEOUT, acquire).await.map_err(|_| {
-            let busy = format!("no pool connection became available within {ACQUIRE_TIMEOUT:?}");
-            last_error.unwrap_or_else(|| StoreError::unavailable(busy))
+            let reason = format!("no pool connection became available within {ACQUIRE_TIMEOUT:?}");
+            last_error.unwrap_or_else(|| StoreError::unavailable(reason))
         })?
     }
 
@@ -207,7 +207,9 @@ async fn query_through_pooler(
     // If the query failed, this `commit` rolls back the transaction. The semicolon keeps the tag
     // out of `pg_stat_statements`.
     let committed = client.batch_execute(&session.tag("commit;")).await;
-    rows.and_then(|rows| committed.map(|()| rows))
+    let rows = rows?;
+    committed?;
+    Ok(rows)
 }
 
 async fn close_expired(idle: Arc<Mutex<Vec<PooledSession>>>) {

@@ -24,9 +24,15 @@ pub(super) struct Activity(Arc<Mutex<Traffic>>);
 #[derive(Debug, Default)]
 struct Traffic {
     last_received: Option<Instant>,
-    /// When the first byte was sent after that, and how many have been sent since.
-    unanswered: Option<(Instant, u32)>,
+    unanswered: Option<Unanswered>,
     patience: Patience,
+}
+
+/// The data sent since the server last responded.
+#[derive(Debug, Clone, Copy)]
+struct Unanswered {
+    first_sent_at: Instant,
+    bytes: u32,
 }
 
 impl Activity {
@@ -38,7 +44,8 @@ impl Activity {
     /// Earlier requests count even if their callers have given up.
     pub(super) fn quiet_since(&self, requested_at: Instant) -> Instant {
         let traffic = self.0.lock();
-        let sent_at = traffic.unanswered.map_or(requested_at, |(sent_at, _)| sent_at);
+        let sent_at =
+            traffic.unanswered.map_or(requested_at, |unanswered| unanswered.first_sent_at);
         let since = sent_at.min(requested_at);
         traffic.last_received.map_or(since, |received| received.max(since))
     }
@@ -46,22 +53,25 @@ impl Activity {
     /// Returns how long the server can be quiet before the connection is suspect.
     pub(super) fn patience(&self) -> Duration {
         let traffic = self.0.lock();
-        let uploaded = traffic.unanswered.map_or(0, |(_, bytes)| bytes);
+        let uploaded = traffic.unanswered.map_or(0, |unanswered| unanswered.bytes);
         traffic.patience.limit() + TIME_PER_BYTE * uploaded
     }
 
     fn sent(&self, bytes: usize) {
         let mut traffic = self.0.lock();
-        let (_, total) = traffic.unanswered.get_or_insert_with(|| (Instant::now(), 0));
-        *total = total.saturating_add(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let unanswered = traffic
+            .unanswered
+            .get_or_insert_with(|| Unanswered { first_sent_at: Instant::now(), bytes: 0 });
+        unanswered.bytes =
+            unanswered.bytes.saturating_add(u32::try_from(bytes).unwrap_or(u32::MAX));
     }
 
     fn received(&self) {
         let mut traffic = self.0.lock();
         let now = Instant::now();
         traffic.last_received = Some(now);
-        if let Some((sent_at, _)) = traffic.unanswered.take() {
-            traffic.patience.record(now.duration_since(sent_at));
+        if let Some(unanswered) = traffic.unanswered.take() {
+            traffic.patience.record(now.duration_since(unanswered.first_sent_at));
         }
     }
 }

@@ -105,13 +105,13 @@ pub(super) fn rejects_certificate(text: &str) -> bool {
 }
 
 /// Combines errors from several hosts. Permanent errors take precedence over transient ones.
-pub(super) fn worse_of(before: ConnectError, error: ConnectError) -> ConnectError {
-    match (before, error) {
+pub(super) fn worse_of(earlier: ConnectError, error: ConnectError) -> ConnectError {
+    match (earlier, error) {
         (
             ConnectError::Unreachable { host, .. },
             ConnectError::Unreachable { host: next, source },
         ) => ConnectError::Unreachable { host: format!("{host}, {next}"), source },
-        (before, error) if error.is_transient() && !before.is_transient() => before,
+        (earlier, error) if error.is_transient() && !earlier.is_transient() => earlier,
         (_, error) => error,
     }
 }

@@ -67,7 +67,7 @@ fn password_for(text: &str, address: &HostAddress, config: &Config) -> Option<St
 #[cfg(unix)]
 fn is_open_to_others(file: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt;
-    fs::metadata(file).is_ok_and(|found| found.permissions().mode() & 0o077 != 0)
+    fs::metadata(file).is_ok_and(|metadata| metadata.permissions().mode() & 0o077 != 0)
 }
 
 #[cfg(not(unix))]
@@ -90,9 +90,9 @@ fn password_in(line: &str, wanted: [&str; 4]) -> Option<String> {
             character => field.push(character),
         }
     }
-    let fits = fields.len() == wanted.len()
+    let is_match = fields.len() == wanted.len()
         && fields.iter().zip(wanted).all(|(field, wanted)| field == "*" || field == wanted);
-    fits.then_some(field)
+    is_match.then_some(field)
 }
 
 #[cfg(test)]

@@ -25,34 +25,35 @@ pub(super) async fn race<C: Copy + Ord, T, E, F: Future<Output = Result<T, E>>>(
     is_conclusive: impl Fn(&E) -> bool,
 ) -> Result<(C, T), BTreeMap<C, E>> {
     let attempt = &attempt;
-    let run = |candidate, is_retry| async move {
-        if is_retry {
-            sleep(RETRY_DELAY).await;
+    let run = |candidate, delay| async move {
+        if let Some(delay) = delay {
+            sleep(delay).await;
         }
         (candidate, attempt(candidate).await)
     };
 
-    let mut waiting = candidates.iter();
+    let mut untried = candidates.iter();
     let mut running = FuturesUnordered::new();
     let mut errors = BTreeMap::new();
-    let mut pending = 0_usize;
+    let mut pending_first_attempts = 0_usize;
     let mut next_start = Instant::now();
     let mut give_up_at = None;
     loop {
         if next_start <= Instant::now()
-            && let Some(candidate) = waiting.next()
+            && let Some(candidate) = untried.next()
         {
-            running.push(run(*candidate, false));
-            pending += 1;
+            running.push(run(*candidate, None));
+            pending_first_attempts += 1;
             next_start = Instant::now() + HEAD_START;
         }
-        if pending == 0 {
+        if pending_first_attempts == 0 {
             return Err(errors);
         }
+
         let (candidate, result) = tokio::select! {
             biased;
             Some(finished) = running.next() => finished,
-            () = sleep_until(next_start), if waiting.len() > 0 => continue,
+            () = sleep_until(next_start), if untried.len() > 0 => continue,
             () = sleep_until(give_up_at.unwrap_or(next_start)), if give_up_at.is_some() => {
                 return Err(errors);
             }
@@ -64,11 +65,12 @@ pub(super) async fn race<C: Copy + Ord, T, E, F: Future<Output = Result<T, E>>>(
         if is_conclusive(&error) {
             give_up_at.get_or_insert(Instant::now() + HEAD_START);
         }
-        if errors.insert(candidate, error).is_none() {
-            pending -= 1;
+        let was_first_attempt = errors.insert(candidate, error).is_none();
+        if was_first_attempt {
+            pending_first_attempts -= 1;
             next_start = Instant::now();
         }
-        running.push(run(candidate, true));
+        running.push(run(candidate, Some(RETRY_DELAY)));
     }
 }
 

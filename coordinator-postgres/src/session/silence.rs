@@ -32,7 +32,7 @@ const IS_IDLE: &str = "select not pg_catalog.pg_is_in_recovery() and not exists 
     (select (extract(epoch from pg_catalog.clock_timestamp() - a.state_change) * 1000000)::bigint \
     from pg_catalog.pg_stat_activity as a where a.pid = $1)";
 
-enum State {
+enum BackendState {
     Busy,
     /// The session's last response was sent at least this long ago.
     Idle(Duration),
@@ -85,36 +85,36 @@ impl Target {
         is_quiet: impl Fn() -> bool,
         mut on_stall: impl FnMut(),
     ) -> bool {
-        let mut other = None;
+        let mut probe = None;
         while is_quiet() {
-            if other.is_none() {
+            if probe.is_none() {
                 // Opening a session can include a statement, which a pooler would queue.
                 let mut dial = pin!(self.dial_same_host(session));
                 let patience = session.socket.activity.patience();
-                other = if let Ok(dialed) = timeout(patience, &mut dial).await {
+                probe = if let Ok(dialed) = timeout(patience, &mut dial).await {
                     dialed.ok()
                 } else {
                     on_stall();
                     dial.await.ok()
                 };
             }
-            let asked_at = Instant::now();
-            let state = match &other {
-                Some(other) => state_of(session, other).await,
+            let sent_at = Instant::now();
+            let state = match &probe {
+                Some(probe) => state_of(session, probe).await,
                 None => None,
             };
             match state {
-                Some(State::Idle(age)) => {
-                    sleep(asked_at.elapsed().max(GRACE).saturating_sub(age)).await;
+                Some(BackendState::Idle(age)) => {
+                    sleep(sent_at.elapsed().max(GRACE).saturating_sub(age)).await;
                     if !is_quiet() {
                         return false;
                     }
-                    *session.replacement.lock() = other.map(Box::new);
+                    *session.replacement.lock() = probe.map(Box::new);
                     return true;
                 }
-                Some(State::Busy) => {}
+                Some(BackendState::Busy) => {}
                 None => {
-                    if other.take().is_some() {
+                    if probe.take().is_some() {
                         on_stall();
                     }
                 }
@@ -138,15 +138,15 @@ impl Target {
     }
 }
 
-/// Returns `None` if `other` gets no response either.
-async fn state_of(session: &Session, other: &Session) -> Option<State> {
-    let patience = other.socket.activity.patience();
+/// Returns `None` if `probe` gets no response either.
+async fn state_of(session: &Session, probe: &Session) -> Option<BackendState> {
+    let patience = probe.socket.activity.patience();
     let tag = session.id.pattern();
-    let question = async { other.query(IS_IDLE, &[&session.dedicated_pid, &tag]).await };
-    let rows = lenient_timeout(patience, question).await.ok()?.ok()?;
+    let query = async { probe.query(IS_IDLE, &[&session.dedicated_pid, &tag]).await };
+    let rows = lenient_timeout(patience, query).await.ok()?.ok()?;
     let row = rows.first()?;
     let is_idle: bool = row.try_get(0).ok()?;
     let age: Option<i64> = row.try_get(1).ok()?;
     let age = Duration::from_micros(unsigned(age.unwrap_or_default()));
-    Some(if is_idle { State::Idle(age) } else { State::Busy })
+    Some(if is_idle { BackendState::Idle(age) } else { BackendState::Busy })
 }

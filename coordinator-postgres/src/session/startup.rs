@@ -44,7 +44,7 @@ pub(crate) struct SessionOptions {
 /// for the standby (I8).
 pub(super) fn startup_options(
     id: SessionId,
-    own: Option<&str>,
+    url_options: Option<&str>,
     options: SessionOptions,
     accepts_check_interval: bool,
 ) -> String {
@@ -63,8 +63,8 @@ pub(super) fn startup_options(
          -c tcp_keepalives_idle={keepalive} -c tcp_keepalives_interval=1 -c tcp_keepalives_count=3 \
          -c tcp_user_timeout={silence} -c client_min_messages=warning -c coordinator.session={id}"
     );
-    match own {
-        Some(own) => format!("{own} {ours}"),
+    match url_options {
+        Some(url_options) => format!("{url_options} {ours}"),
         None => ours,
     }
 }

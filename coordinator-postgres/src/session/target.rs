@@ -15,7 +15,6 @@ use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::{Config, NoTls};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Session;
 use super::activity::{Activity, Attempts};
 use super::backend_pid::backend_pid;
 use super::dial_error::{
@@ -30,6 +29,7 @@ use super::startup::{CHECK_INTERVAL, SessionOptions, startup_options};
 #[cfg(feature = "_tls")]
 use super::tls;
 use super::url::ConnectionParams;
+use super::{Registration, Session};
 use crate::error::ConnectError;
 
 /// Identifies the server that new sessions connect to.
@@ -137,10 +137,10 @@ impl Target {
     ) -> Result<Session, ConnectError> {
         let target = self.clone();
         let task = self.runtime.spawn(async move {
-            let checked = target.accepts_check_interval.load(Ordering::Relaxed);
+            let sends_check_interval = target.accepts_check_interval.load(Ordering::Relaxed);
             match target.dial_any(options).await {
                 Err(ConnectError::Refused { source, .. })
-                    if checked && source.to_string().contains(CHECK_INTERVAL) =>
+                    if sends_check_interval && source.to_string().contains(CHECK_INTERVAL) =>
                 {
                     target.accepts_check_interval.store(false, Ordering::Relaxed);
                     target.dial_any(options).await
@@ -159,9 +159,10 @@ impl Target {
     }
 
     async fn dial_any(&self, options: Option<SessionOptions>) -> Result<Session, ConnectError> {
-        let last = self.last_host.load(Ordering::Relaxed);
+        let last_host = self.last_host.load(Ordering::Relaxed);
         let mut hosts: Vec<usize> = (0..self.params.host_addresses.len()).collect();
-        hosts.sort_by_key(|index| *index != last);
+        // Move the last working host to the front, and keep the others in the URL's order.
+        hosts.sort_by_key(|index| *index != last_host);
         // A pooler that rejects our options is reachable, and the caller will retry without them.
         let is_pooler = |error: &ConnectError| matches!(error, ConnectError::Pooler { .. });
         match race(&hosts, |index| self.dial_host(index, options), is_pooler).await {
@@ -183,7 +184,7 @@ impl Target {
     ) -> Result<Session, ConnectError> {
         let address = &self.params.host_addresses[index];
         let backoff = &self.login_backoffs[index];
-        backoff.admit().map_err(|last| last.into_error(address))?;
+        backoff.admit().map_err(|failure| failure.into_error(address))?;
         let login = self.credentials[index].login();
         let attempts = Attempts::default();
         // A starting process has no leases to lose, and a whole fleet may be starting with it.
@@ -223,11 +224,11 @@ impl Target {
 
     /// Connects to a primary on any host except `session`'s, using the caller's runtime.
     pub(crate) async fn dial_other_primary(&self, session: &Session) -> Option<Session> {
-        let others: Vec<usize> =
+        let other_hosts: Vec<usize> =
             (0..self.params.host_addresses.len()).filter(|index| *index != session.host).collect();
-        let (_, other) =
-            race(&others, |index| self.dial_host(index, None), |_| false).await.ok()?;
-        Some(other)
+        let (_, primary) =
+            race(&other_hosts, |index| self.dial_host(index, None), |_| false).await.ok()?;
+        Some(primary)
     }
 
     /// Connects within `connect_timeout`, excluding time spent in the credential provider. The
@@ -275,8 +276,8 @@ impl Target {
         let mut config = self.config_for(address, credentials);
         if let Some(options) = options {
             let accepts_check_interval = self.accepts_check_interval.load(Ordering::Relaxed);
-            let own = self.params.config.get_options();
-            config.options(startup_options(id, own, options, accepts_check_interval));
+            let url_options = self.params.config.get_options();
+            config.options(startup_options(id, url_options, options, accepts_check_interval));
         }
 
         let activity = socket.handle.activity.clone();
@@ -331,11 +332,11 @@ impl Target {
     ) -> Result<Session, ConnectError> {
         let ConnectedSocket { stream, handle } = socket;
         let uses_tls = config.get_ssl_mode() != SslMode::Disable;
-        let is_direct = uses_tls && config.get_ssl_negotiation() != SslNegotiation::Postgres;
+        let is_direct_tls = uses_tls && config.get_ssl_negotiation() != SslNegotiation::Postgres;
         let refused = |error: tokio_postgres::Error| {
             let host = address.to_string();
             let text = with_causes(&error);
-            if is_direct && error.as_db_error().is_none() && !rejects_certificate(&text) {
+            if is_direct_tls && error.as_db_error().is_none() && !rejects_certificate(&text) {
                 let reason =
                     format!("{text}; `sslnegotiation=direct` requires Postgres 17 or later");
                 return ConnectError::Tls { host, reason };
@@ -347,23 +348,25 @@ impl Target {
             }
         };
 
-        let shared = (self.orphans.clone(), self.closer.track());
+        let registration =
+            Registration { id, orphans: self.orphans.clone(), in_use: self.closer.track() };
         #[cfg(feature = "_tls")]
         if uses_tls {
             let connector =
-                tls::Connector::new(tls::load(&self.params.tls).await?, address, is_direct);
+                tls::Connector::new(tls::load(&self.params.tls).await?, address, is_direct_tls);
             let is_encrypted = connector.was_used.clone();
-            let connected = config.connect_raw(stream, connector).await.map_err(refused)?;
+            let (client, connection) =
+                config.connect_raw(stream, connector).await.map_err(refused)?;
             if !is_encrypted.load(Ordering::Relaxed) {
                 record_protection(TlsMode::Disable, "");
             }
-            let pid = backend_pid(&connected.0).await;
-            return Ok(Session::start(connected, (id, pid), handle, shared));
+            let pid = backend_pid(&client).await;
+            return Ok(Session::start(client, connection, pid, handle, registration));
         }
-        let connected = config.connect_raw(stream, NoTls).await.map_err(refused)?;
+        let (client, connection) = config.connect_raw(stream, NoTls).await.map_err(refused)?;
         record_protection(TlsMode::Disable, "");
-        let pid = backend_pid(&connected.0).await;
-        Ok(Session::start(connected, (id, pid), handle, shared))
+        let pid = backend_pid(&client).await;
+        Ok(Session::start(client, connection, pid, handle, registration))
     }
 }
 

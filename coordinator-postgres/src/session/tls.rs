@@ -35,8 +35,12 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    pub(super) fn new(mut config: ClientConfig, address: &HostAddress, is_direct: bool) -> Self {
-        if is_direct {
+    pub(super) fn new(
+        mut config: ClientConfig,
+        address: &HostAddress,
+        is_direct_tls: bool,
+    ) -> Self {
+        if is_direct_tls {
             // With direct negotiation the server requires this ALPN protocol.
             config.alpn_protocols = vec![b"postgresql".to_vec()];
         }

@@ -17,7 +17,7 @@ use tokio_postgres::Config;
 use super::socket::HostAddress;
 use crate::error::ConnectError;
 
-const PORT: u16 = 5432;
+const DEFAULT_PORT: u16 = 5432;
 
 const SYNTAX: &str = "expected `postgres://user@host/database` or `host=… dbname=…`";
 
@@ -89,6 +89,7 @@ impl ConnectionParams {
         if let Some(options) = dialects::take_options(&mut query)? {
             config.options(options);
         }
+
         // Validated but ignored, because we always need a primary.
         let roles = ["any", "read-write", "primary", "read-only"].map(|word| (word, ()));
         query.take_with(&["target_session_attrs"], |parameter| parameter.one_of(&roles))?;
@@ -124,20 +125,25 @@ impl Location {
         if !dialects::is_postgres(scheme)? {
             return Err(SYNTAX.into());
         }
+
         let may_have_password = rest.rfind('@').is_some_and(|end| rest[..end].contains(':'));
         let (login, rest) =
             end_of_login(rest).map_or(("", rest), |end| (&rest[..end], &rest[end + 1..]));
-        let (user, password) = login.split_once(':').unzip();
+        let (user, password) = match login.split_once(':') {
+            Some((user, password)) => (user, Some(password)),
+            None => (login, None),
+        };
         let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
         let (hosts, ports): (Vec<_>, Vec<_>) = hosts.split(',').map(host_and_port).unzip();
         // In a malformed URL, a port may be part of a password, so check it even if it is overridden.
         for text in &ports {
-            port(text)?;
+            parse_port(text)?;
         }
+
         let hosts: Vec<_> = hosts.into_iter().map(leniently_decoded).collect();
         let nonempty = |text: &str| (!text.is_empty()).then(|| leniently_decoded(text));
         Ok(Self {
-            user: nonempty(user.unwrap_or(login)),
+            user: nonempty(user),
             password: password.map(leniently_decoded),
             database: nonempty(database),
             hosts: list(&hosts.join(",")),
@@ -164,6 +170,7 @@ impl Location {
                 *setting = list(&text);
             }
         }
+
         let hosts = query.take_all(&["host"])?;
         if self.addresses.is_empty()
             && let Some(listed) = dialects::host_list(&hosts, &self.ports, self.has_driver)
@@ -183,32 +190,33 @@ impl Location {
     }
 
     fn host_addresses(&self) -> UrlResult<Vec<HostAddress>> {
-        let ports = self.ports.iter().map(|text| port(text)).collect::<UrlResult<Vec<u16>>>()?;
-        let port = |index: usize| match ports.as_slice() {
-            [] => PORT,
+        let ports =
+            self.ports.iter().map(|text| parse_port(text)).collect::<UrlResult<Vec<u16>>>()?;
+        let port_at = |index: usize| match ports.as_slice() {
+            [] => DEFAULT_PORT,
             // A single port applies to all hosts.
             [one] => *one,
-            several => several.get(index).copied().unwrap_or(PORT),
+            several => several.get(index).copied().unwrap_or(DEFAULT_PORT),
         };
         let count = self.hosts.len().max(self.addresses.len()).max(1);
-        let given = |all: &[String], index: usize| {
-            all.get(index).filter(|value| !value.is_empty()).cloned()
+        let nonempty_at = |values: &[String], index: usize| {
+            values.get(index).filter(|value| !value.is_empty()).cloned()
         };
         let host_addresses = (0..count)
             .map(|index| {
-                let name = given(&self.hosts, index);
-                let address = given(&self.addresses, index);
+                let name = nonempty_at(&self.hosts, index);
+                let address = nonempty_at(&self.addresses, index);
                 match name.or_else(|| address.clone()) {
                     Some(directory) if directory.starts_with('/') => {
-                        HostAddress::Unix(socket_in(Path::new(&directory), port(index)))
+                        HostAddress::Unix(socket_in(Path::new(&directory), port_at(index)))
                     }
                     Some(name) => HostAddress::Tcp {
                         host: address.unwrap_or_else(|| name.clone()),
                         name,
-                        port: port(index),
+                        port: port_at(index),
                         is_secret: self.is_ambiguous,
                     },
-                    None => local_server(port(index)),
+                    None => local_server(port_at(index)),
                 }
             })
             .collect();
@@ -241,9 +249,9 @@ fn list(text: &str) -> Vec<String> {
     text.split(',').map(str::to_owned).collect()
 }
 
-fn port(text: &str) -> UrlResult<u16> {
+fn parse_port(text: &str) -> UrlResult<u16> {
     if text.is_empty() {
-        return Ok(PORT);
+        return Ok(DEFAULT_PORT);
     }
     u16::from_str(text).map_err(|_| "the port must be a number from 0 to 65535".into())
 }
@@ -322,7 +330,11 @@ mod tests {
             assert_eq!(read.config.get_dbname(), Some("db"), "{given}");
             assert_eq!(read.config.get_options(), Some("-c a=b"), "{given}");
             assert_eq!(read.config.get_ssl_mode(), SslMode::Prefer, "{given}");
-            assert_eq!(read.host_addresses[..2], [tcp("h", 1), tcp("::1", PORT)], "{given}");
+            assert_eq!(
+                read.host_addresses[..2],
+                [tcp("h", 1), tcp("::1", DEFAULT_PORT)],
+                "{given}"
+            );
             assert_eq!(read.host_addresses.len(), 3);
         }
         Ok(())
@@ -355,7 +367,7 @@ mod tests {
             assert_eq!(read.config.get_password(), Some(password.as_bytes()), "{url}");
             let hosts = &read.host_addresses[..];
             assert!(
-                matches!(hosts, [HostAddress::Tcp { host, port: PORT, .. }] if host == "h"),
+                matches!(hosts, [HostAddress::Tcp { host, port: DEFAULT_PORT, .. }] if host == "h"),
                 "{url}"
             );
             assert_eq!(read.config.get_dbname(), Some("a@b"), "{url}");
@@ -363,7 +375,7 @@ mod tests {
         let read = ConnectionParams::read("postgres://h:1/db?options=a@b")?;
         assert_eq!((read.config.get_user(), read.host_addresses), (None, vec![tcp("h", 1)]));
         let read = ConnectionParams::read("application_name=web host=h")?;
-        assert_eq!(read.host_addresses, [tcp("h", PORT)]);
+        assert_eq!(read.host_addresses, [tcp("h", DEFAULT_PORT)]);
         Ok(())
     }
 
@@ -383,7 +395,7 @@ mod tests {
         for none in ["postgres:///app", "postgres://", "dbname=app"] {
             assert_eq!(
                 ConnectionParams::read(none)?.host_addresses,
-                [local_server(PORT)],
+                [local_server(DEFAULT_PORT)],
                 "{none}"
             );
         }
@@ -404,7 +416,7 @@ mod tests {
             is_secret: false,
             host: "10.0.0.1".to_owned(),
             name: "db.example".to_owned(),
-            port: PORT,
+            port: DEFAULT_PORT,
         };
         assert_eq!(read.host_addresses, [address]);
         assert_eq!(read.tls.mode, TlsMode::VerifyFull);

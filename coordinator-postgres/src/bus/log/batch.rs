@@ -15,7 +15,7 @@ pub(super) struct LogBatch {
     /// The position up to which rows were deleted, if any of them hadn't been read yet.
     pub(super) floor: Option<Floor>,
     /// Whether some rows are not deliverable yet.
-    pub(super) waiting: bool,
+    pub(super) has_pending_rows: bool,
     pub(super) rows: Vec<LogRow>,
     pub(super) bytes: usize,
 }
@@ -31,11 +31,11 @@ pub(super) struct Floor {
 /// A message read from the log.
 #[derive(Debug, Clone)]
 pub(super) struct LogRow {
-    pub(super) topic: usize,
+    pub(super) topic_index: usize,
     pub(super) xid: u64,
     pub(super) id: i64,
     pub(super) number: Option<i64>,
-    pub(super) at: i64,
+    pub(super) timestamp: i64,
     pub(super) frame: Frame,
 }
 
@@ -50,7 +50,7 @@ impl LogBatch {
             identity: LogIdentity::of(first.try_get(0)?),
             snapshot: Snapshot::parse(first.try_get(1)?),
             floor: floor(first)?,
-            waiting: first.try_get(5)?,
+            has_pending_rows: first.try_get(5)?,
             rows: Vec::with_capacity(rows.len()),
             bytes: 0,
         };
@@ -91,11 +91,11 @@ fn log_row(row: &Row, log_topics: &LogTopics) -> Result<Option<LogRow>, QueryErr
         frame.kind = FrameKind::Beacon;
     }
     Ok(Some(LogRow {
-        topic: index,
+        topic_index: index,
         xid: parse_xid(xid),
         id: row.try_get(8)?,
         number: row.try_get(9)?,
-        at: row.try_get(10)?,
+        timestamp: row.try_get(10)?,
         frame,
     }))
 }

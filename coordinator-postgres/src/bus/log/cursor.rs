@@ -22,7 +22,7 @@ impl LogIdentity {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ParsedCursor {
     pub(super) identity: LogIdentity,
-    pub(super) at: i64,
+    pub(super) timestamp: i64,
     pub(super) position: LogPosition,
 }
 
@@ -46,17 +46,17 @@ pub(super) enum CursorError {
 
 pub(super) fn write(
     identity: LogIdentity,
-    at: i64,
+    timestamp: i64,
     position: &LogPosition,
     log_topics: &LogTopics,
 ) -> Cursor {
     let LogIdentity(log) = identity;
     Cursor::new(match position {
-        LogPosition::Watermark { xid, id } => format!("w1.{log:016x}.{at}.{xid}.{id}"),
+        LogPosition::Watermark { xid, id } => format!("w1.{log:016x}.{timestamp}.{xid}.{id}"),
         LogPosition::Numbers(numbers) => {
             let topics = log_topics.digest();
             let numbers = numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-            format!("n1.{log:016x}.{at}.{topics:016x}.{numbers}")
+            format!("n1.{log:016x}.{timestamp}.{topics:016x}.{numbers}")
         }
     })
 }
@@ -69,7 +69,7 @@ pub(super) fn read(
     let text = cursor.as_str();
     let invalid = || CursorError::Invalid { text: text.chars().take(80).collect() };
     let parts: Vec<&str> = text.split('.').collect();
-    let &[kind, log, at, third, fourth] = parts.as_slice() else {
+    let &[kind, log, timestamp, third, fourth] = parts.as_slice() else {
         return Err(invalid());
     };
     let given = match kind {
@@ -100,7 +100,7 @@ pub(super) fn read(
     };
     Ok(ParsedCursor {
         identity: LogIdentity(u64::from_str_radix(log, 16).map_err(|_| invalid())?),
-        at: at.parse().map_err(|_| invalid())?,
+        timestamp: timestamp.parse().map_err(|_| invalid())?,
         position,
     })
 }
@@ -119,15 +119,15 @@ mod tests {
     proptest! {
         #[test]
         fn cursors_round_trip(
-            log in any::<u64>(), at in any::<i64>(), xid in any::<u64>(), id in any::<i64>(),
+            log in any::<u64>(), timestamp in any::<i64>(), xid in any::<u64>(), id in any::<i64>(),
         ) {
             let (identity, log_topics) = (LogIdentity(log), log_topics());
             for (cursors, position) in [
                 (Cursors::Watermark, LogPosition::Watermark { xid, id }),
-                (Cursors::Counter, LogPosition::Numbers(vec![id, at])),
+                (Cursors::Counter, LogPosition::Numbers(vec![id, timestamp])),
             ] {
-                let cursor = write(identity, at, &position, &log_topics);
-                let parsed = ParsedCursor { identity, at, position };
+                let cursor = write(identity, timestamp, &position, &log_topics);
+                let parsed = ParsedCursor { identity, timestamp, position };
                 prop_assert_eq!(read(&cursor, cursors, &log_topics), Ok(parsed));
             }
         }

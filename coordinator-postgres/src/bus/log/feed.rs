@@ -11,6 +11,7 @@ use coordinator_backend_kit::NotificationWaiter;
 use coordinator_core::relay::Repeats;
 use coordinator_core::{Feed, FeedEvent, Gap, GapCause, Topic, async_trait};
 use futures_util::future::select_all;
+use tokio::task::JoinHandle;
 use tokio::time::sleep_until;
 
 use super::Log;
@@ -25,7 +26,7 @@ use crate::bus::publisher::topic_id;
 use crate::connections::Connections;
 use crate::notifier::NotificationKind;
 use crate::store_error::StoreError;
-use polling::{PollSchedule, StallDetector};
+use polling::{PendingRows, PollSchedule, StallDetector};
 
 /// How far to rewind after the log has been replaced (U15).
 const REWIND_MS: i64 = 60_000;
@@ -54,10 +55,11 @@ enum NextStep {
     Poll,
     Batch(PendingRead),
     /// Find where to resume in a new log (U15).
-    Rewind(LogIdentity, Rewinding),
+    Rewind {
+        identity: LogIdentity,
+        task: JoinHandle<Result<LogPosition, StoreError>>,
+    },
 }
-
-type Rewinding = tokio::task::JoinHandle<Result<LogPosition, StoreError>>;
 
 impl LogFeed {
     /// Creates a feed and subscribes to notifications for its topics.
@@ -106,8 +108,8 @@ impl LogFeed {
                     () = Self::any_notified(&mut self.notifications) => {}
                     () = sleep_until(self.schedule.next_poll()) => {}
                 }
-                let numbers = self.schedule.numbers_first();
-                self.next = NextStep::Batch(self.log.read(&self.state, numbers));
+                let needs_numbering = self.schedule.take_needs_numbering();
+                self.next = NextStep::Batch(self.log.read(&self.state, needs_numbering));
             }
             NextStep::Batch(read) => {
                 let batch = read.done().await;
@@ -118,9 +120,9 @@ impl LogFeed {
                     Err(error) => self.failed(&error),
                 }
             }
-            NextStep::Rewind(identity, rewinding) => {
+            NextStep::Rewind { identity, task } => {
                 let identity = *identity;
-                let position = rewinding.await;
+                let position = task.await;
                 self.next = NextStep::Poll;
                 match position.map_err(StoreError::unavailable).flatten() {
                     Ok(position) => {
@@ -140,8 +142,8 @@ impl LogFeed {
     }
 
     fn process_batch(&mut self, batch: &LogBatch, is_shared: bool) {
-        let known = *self.state.identity.get_or_insert(batch.identity);
-        if known != batch.identity {
+        let expected_identity = *self.state.identity.get_or_insert(batch.identity);
+        if expected_identity != batch.identity {
             return self.rewind(batch.identity);
         }
         self.report_floor(batch.floor);
@@ -149,30 +151,37 @@ impl LogFeed {
             self.process_row(row);
         }
 
-        let counted = matches!(self.state.position, LogPosition::Numbers(_));
-        let full = batch.rows.len() >= usize::try_from(MAX_ROWS).unwrap_or(usize::MAX)
+        let pending = match self.state.position {
+            _ if !batch.has_pending_rows => PendingRows::None,
+            LogPosition::Watermark { .. } => PendingRows::HeldBack,
+            LogPosition::Numbers(_) => PendingRows::Unnumbered,
+        };
+        let is_full = batch.rows.len() >= usize::try_from(MAX_ROWS).unwrap_or(usize::MAX)
             || batch.bytes >= usize::try_from(MAX_BYTES).unwrap_or(usize::MAX);
-        let is_held_back = batch.waiting && !counted;
-        let moved = !batch.rows.is_empty();
+        let is_held_back = pending == PendingRows::HeldBack;
+        let has_advanced = !batch.rows.is_empty();
         self.stall_detector.observe(&self.log, batch.snapshot.xmin(), is_held_back);
-        if full || is_shared {
+        if is_full || is_shared {
             self.schedule.poll_now();
         } else {
-            self.schedule.polled(batch.waiting, counted, moved);
+            self.schedule.polled(pending, has_advanced);
         }
     }
 
     fn process_row(&mut self, row: &LogRow) {
         match (&mut self.state.position, row.number) {
-            (LogPosition::Watermark { xid, id }, _) => (*xid, *id) = (row.xid, row.id),
+            (LogPosition::Watermark { xid, id }, _) => {
+                *xid = row.xid;
+                *id = row.id;
+            }
             (LogPosition::Numbers(numbers), Some(number)) => {
-                if let Some(last) = numbers.get_mut(row.topic) {
-                    *last = number;
+                if let Some(last_read) = numbers.get_mut(row.topic_index) {
+                    *last_read = number;
                 }
             }
             (LogPosition::Numbers(_), None) => return,
         }
-        self.state.at = row.at;
+        self.state.timestamp = row.timestamp;
         if self.state.skips(row.xid) || !self.repeats.is_new(&row.frame) {
             return;
         }
@@ -199,15 +208,16 @@ impl LogFeed {
                 if *xid == 0 {
                     return;
                 }
-                (*xid, *id) = (floor.xid, floor.id);
+                *xid = floor.xid;
+                *id = floor.id;
             }
             LogPosition::Numbers(numbers) => {
-                if let ([last], Some(number)) = (numbers.as_mut_slice(), floor.number) {
-                    if *last == 0 {
+                if let ([last_read], Some(number)) = (numbers.as_mut_slice(), floor.number) {
+                    if *last_read == 0 {
                         return;
                     }
-                    gap.missing = Some((number - *last).unsigned_abs());
-                    *last = number;
+                    gap.missing = Some((number - *last_read).unsigned_abs());
+                    *last_read = number;
                 }
             }
         }
@@ -229,9 +239,9 @@ impl LogFeed {
         self.reported_floor = None;
         let log = self.log.clone();
         let log_topics = self.state.log_topics.clone();
-        let since = self.state.at.saturating_sub(REWIND_MS);
-        let rewinding = self.log.runtime.spawn(async move { log.rewind(&log_topics, since).await });
-        self.next = NextStep::Rewind(identity, rewinding);
+        let since = self.state.timestamp.saturating_sub(REWIND_MS);
+        let task = self.log.runtime.spawn(async move { log.rewind(&log_topics, since).await });
+        self.next = NextStep::Rewind { identity, task };
     }
 }
 

@@ -30,7 +30,7 @@ impl LogTopics {
     }
 
     pub(super) fn index(&self, id: Uuid) -> Option<usize> {
-        self.topics.keys().position(|known| *known == id)
+        self.topics.keys().position(|key| *key == id)
     }
 
     /// Hashes the topics, so that a counter cursor can't be used with a different set.

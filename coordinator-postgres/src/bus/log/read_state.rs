@@ -14,18 +14,18 @@ pub(in crate::bus) struct ReadState {
     /// The log that `position` refers to, or `None` to accept any log.
     pub(super) identity: Option<LogIdentity>,
     /// The server timestamp of the last row read, in milliseconds.
-    pub(super) at: i64,
+    pub(super) timestamp: i64,
     /// Transactions that committed before the subscription started. Their messages are skipped.
     pub(super) already_committed: Option<Snapshot>,
 }
 
 impl ReadState {
     /// Creates a state that skips everything visible in `snapshot`, which was taken at server time
-    /// `at`.
+    /// `timestamp`.
     pub(super) fn after_snapshot(
         topics: &[Topic],
         snapshot: &str,
-        at: i64,
+        timestamp: i64,
         identity: LogIdentity,
     ) -> Self {
         let already_committed = Snapshot::parse(snapshot);
@@ -36,7 +36,7 @@ impl ReadState {
                 id: i64::MAX,
             },
             identity: Some(identity),
-            at,
+            timestamp,
             already_committed: Some(already_committed),
         }
     }
@@ -48,6 +48,6 @@ impl ReadState {
 
     pub(super) fn cursor(&self, position: &LogPosition) -> Cursor {
         let identity = self.identity.unwrap_or(LogIdentity(0));
-        cursor::write(identity, self.at, position, &self.log_topics)
+        cursor::write(identity, self.timestamp, position, &self.log_topics)
     }
 }

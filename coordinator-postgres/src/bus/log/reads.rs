@@ -13,8 +13,8 @@ use super::read_state::ReadState;
 use crate::store_error::StoreError;
 
 /// Limits on the batches cached for slower subscribers.
-const RECENT: usize = 8;
-const RECENT_BYTES: usize = 8 * 1024 * 1024;
+const MAX_RECENT_BATCHES: usize = 8;
+const MAX_RECENT_BYTES: usize = 8 * 1024 * 1024;
 
 /// The cache key for a read. It includes the log identity because positions aren't comparable
 /// across logs.
@@ -56,9 +56,9 @@ pub(super) struct ReadCache {
 }
 
 impl Log {
-    /// Reads the rows after a subscription's position. If `numbers_first` is set, pending rows are
-    /// numbered first (U12).
-    pub(super) fn read(self: &Arc<Self>, state: &ReadState, numbers_first: bool) -> PendingRead {
+    /// Reads the rows after a subscription's position. If `needs_numbering` is set, pending rows
+    /// are numbered first (U12).
+    pub(super) fn read(self: &Arc<Self>, state: &ReadState, needs_numbering: bool) -> PendingRead {
         let key = ReadKey {
             topics: state.log_topics.clone(),
             position: state.position.clone(),
@@ -75,7 +75,7 @@ impl Log {
         let log = self.clone();
         self.runtime.spawn(async move {
             let read = log
-                .fetch(&key.topics, &key.position, numbers_first)
+                .fetch(&key.topics, &key.position, needs_numbering)
                 .await
                 .map(Arc::new)
                 .map_err(Arc::new);
@@ -88,13 +88,12 @@ impl Log {
 
 impl ReadCache {
     fn find(&self, key: &ReadKey) -> Option<watch::Receiver<Option<ReadResult>>> {
-        match self.recent.iter().find(|(known, _)| known == key) {
-            Some((_, batch)) => Some(watch::channel(Some(Ok(batch.clone()))).1),
-            // Ignore a read whose task has been dropped because it will never produce a result.
-            None => {
-                self.in_flight.get(key).filter(|response| response.has_changed().is_ok()).cloned()
-            }
+        if let Some((_, batch)) = self.recent.iter().find(|(cached_key, _)| cached_key == key) {
+            let (_, response) = watch::channel(Some(Ok(batch.clone())));
+            return Some(response);
         }
+        // Ignore a read whose task has been dropped because it will never produce a result.
+        self.in_flight.get(key).filter(|response| response.has_changed().is_ok()).cloned()
     }
 
     fn completed(&mut self, key: ReadKey, response: &ReadResult) {
@@ -106,11 +105,12 @@ impl ReadCache {
         if !batch.rows.is_empty() && is_expected_log {
             self.recent.push_back((key, batch.clone()));
         }
-        let bytes = |recent: &VecDeque<(ReadKey, Arc<LogBatch>)>| -> usize {
-            recent.iter().map(|(_, batch)| batch.bytes).sum()
-        };
-        while self.recent.len() > RECENT || bytes(&self.recent) > RECENT_BYTES {
+        while self.recent.len() > MAX_RECENT_BATCHES || self.recent_bytes() > MAX_RECENT_BYTES {
             self.recent.pop_front();
         }
+    }
+
+    fn recent_bytes(&self) -> usize {
+        self.recent.iter().map(|(_, batch)| batch.bytes).sum()
     }
 }

@@ -28,17 +28,17 @@ const NUMBER: &str = "select {schema}.log_number($1::text[]::uuid[])";
 const BLOCKER: &str = "select {schema}.log_blocker()";
 
 impl Log {
-    /// Reads the rows after `position`. If `numbers_first` is set, pending rows are numbered first
-    /// (U12).
+    /// Reads the rows after `position`. If `needs_numbering` is set, pending rows are numbered
+    /// first (U12).
     pub(super) async fn fetch(
         &self,
         log_topics: &LogTopics,
         position: &LogPosition,
-        numbers_first: bool,
+        needs_numbering: bool,
     ) -> Result<LogBatch, StoreError> {
         let ids = log_topics.ids();
         let names = log_topics.names();
-        if numbers_first {
+        if needs_numbering {
             self.pool.rows(NUMBER, &[&ids]).await?;
         }
         let (function, params): (_, &[&dyn PortableParam]) = match position {
@@ -60,8 +60,8 @@ impl Log {
         let uses_counter = self.cursors == Cursors::Counter;
         let row = self.row(HEAD, &[&ids, &uses_counter]).await?;
         let identity = LogIdentity::of(row.try_get(0)?);
-        let at = row.try_get(3)?;
-        let mut state = ReadState::after_snapshot(topics, row.try_get(1)?, at, identity);
+        let timestamp = row.try_get(3)?;
+        let mut state = ReadState::after_snapshot(topics, row.try_get(1)?, timestamp, identity);
         if uses_counter {
             state.position = numbers(&row)?;
             state.already_committed = None;

@@ -35,11 +35,9 @@ struct State {
     has_timer: bool,
     last_notify: Option<Instant>,
     delay: Duration,
-    /// The start of the current period, the count of received notifications at that time, and the
-    /// number sent since.
     period_start: Option<Instant>,
-    received: u64,
-    sent: u32,
+    received_before_period: u64,
+    sent_in_period: u32,
 }
 
 /// When to send the pending notifications.
@@ -69,12 +67,13 @@ impl NotifyThrottle {
         let next_allowed = state.last_notify.map_or(now, |last_notify| last_notify + state.delay);
         if now >= next_allowed {
             state.last_notify = Some(now);
-            state.sent += 1;
+            state.sent_in_period += 1;
             return NotifyTime::Now(std::mem::take(&mut state.pending));
         }
-        if std::mem::replace(&mut state.has_timer, true) {
+        if state.has_timer {
             return NotifyTime::Now(BTreeSet::new());
         }
+        state.has_timer = true;
         NotifyTime::At(next_allowed)
     }
 
@@ -92,16 +91,17 @@ impl State {
             return;
         }
         #[expect(clippy::cast_precision_loss, reason = "an approximate rate is enough")]
-        let excess = (received - self.received) as f64 / duration.as_secs_f64() / TARGET_RATE;
-        if excess > 1.0 && self.sent > 0 {
-            self.delay = (duration / self.sent).mul_f64(excess).min(MAX_DELAY);
-        } else if excess < 0.5 {
+        let load =
+            (received - self.received_before_period) as f64 / duration.as_secs_f64() / TARGET_RATE;
+        if load > 1.0 && self.sent_in_period > 0 {
+            self.delay = (duration / self.sent_in_period).mul_f64(load).min(MAX_DELAY);
+        } else if load < 0.5 {
             let was_idle = duration > PERIOD * 4 || self.delay < MIN_DELAY * 2;
             self.delay = if was_idle { Duration::ZERO } else { self.delay / 2 };
         }
         self.period_start = Some(now);
-        self.received = received;
-        self.sent = 0;
+        self.received_before_period = received;
+        self.sent_in_period = 0;
     }
 }
 

@@ -47,37 +47,40 @@ pub(super) const IGNORED: &[&str] = &[
 
 /// Returns whether a scheme stands for Postgres. Fails if it names an unknown driver.
 pub(super) fn is_postgres(scheme: &str) -> UrlResult<bool> {
-    match scheme.split_once('+') {
-        Some((base, driver)) if SCHEMES.contains(&base) && !DRIVERS.contains(&driver) => {
-            Err(UrlError::Other(format!(
-                "unknown driver in `{}`; use `postgres://`, and `sslmode` for TLS",
-                only_scheme(&format!("{scheme}://"))
-            )))
-        }
-        split => Ok(SCHEMES.contains(&split.map_or(scheme, |(base, _)| base))),
+    let Some((base, driver)) = scheme.split_once('+') else {
+        return Ok(SCHEMES.contains(&scheme));
+    };
+    let is_postgres = SCHEMES.contains(&base);
+    if is_postgres && !DRIVERS.contains(&driver) {
+        return Err(UrlError::Other(format!(
+            "unknown driver in `{}`; use `postgres://`, and `sslmode` for TLS",
+            only_scheme(&format!("{scheme}://"))
+        )));
     }
+    Ok(is_postgres)
 }
 
 /// Takes `options`, and appends sqlx's `options[name]=value` as `-c name=value`.
 pub(super) fn take_options(query: &mut Query) -> UrlResult<Option<String>> {
-    let mut all =
+    let mut arguments =
         Vec::from_iter(query.take_with(&["options"], |options| Ok(with_spaces(options)))?);
     for option in query.take_if(|name| name.starts_with("options[") && name.ends_with(']')) {
         let setting = &option.name["options[".len()..option.name.len() - 1];
         let escaped = format!("{setting}={}", option.value)
             .replace('\\', r"\\")
             .replace(char::is_whitespace, r"\ ");
-        all.push(format!("-c {escaped}"));
+        arguments.push(format!("-c {escaped}"));
     }
-    Ok((!all.is_empty()).then(|| all.join(" ")))
+    Ok((!arguments.is_empty()).then(|| arguments.join(" ")))
 }
 
 /// SQLAlchemy writes a space as `+`, but libpq takes that literally, as in `-cTimeZone=GMT+3`. It can
 /// only be a space if it stands between arguments.
 fn with_spaces(options: &Parameter) -> String {
     let text = options.encoded();
-    let separates = text.starts_with("-c+") || (text.starts_with('-') && text.contains("+-"));
-    if separates && !options.value.contains(' ') {
+    let plus_is_separator =
+        text.starts_with("-c+") || (text.starts_with('-') && text.contains("+-"));
+    if plus_is_separator && !options.value.contains(' ') {
         return leniently_decoded(&text.replace('+', " "));
     }
     options.value.clone()
@@ -96,22 +99,26 @@ pub(super) fn host_list(
         // An IPv6 address or a socket's directory can contain `:`.
         let is_bare_ipv6 = host.contains(':') && !host.ends_with(']');
         let is_only_socket = host.starts_with('/') && hosts.len() == 1;
-        let is_whole = is_bare_ipv6 || is_only_socket;
-        let host = host.trim_matches(['[', ']']);
-        (!is_whole && port.parse::<u16>().is_ok()).then(|| (host.to_owned(), port.to_owned()))
+        if is_bare_ipv6 || is_only_socket || port.parse::<u16>().is_err() {
+            return None;
+        }
+        Some((host.trim_matches(['[', ']']).to_owned(), port.to_owned()))
     };
-    let port = ports.first().cloned().unwrap_or_default();
+
+    let default_port = ports.first().cloned().unwrap_or_default();
     let mut list: Vec<_> = hosts
         .iter()
-        .map(|host| with_port(host).unwrap_or_else(|| (host.value.clone(), port.clone())))
+        .map(|host| with_port(host).unwrap_or_else(|| (host.value.clone(), default_port.clone())))
         .collect();
     if with_port(hosts.last()?).is_none() {
         // Past releases only use this host, so try it first.
         list.rotate_right(1);
     }
+
     let any_has_port = hosts.iter().any(|host| with_port(host).is_some());
     let is_list = any_has_port || (has_driver && hosts.len() > 1);
-    (is_list && !hosts.iter().any(|host| host.value.contains(','))).then_some(list)
+    let has_libpq_list = hosts.iter().any(|host| host.value.contains(','));
+    (is_list && !has_libpq_list).then_some(list)
 }
 
 #[cfg(test)]

@@ -55,6 +55,7 @@ pub(super) fn take(
     let is_strict = query.take("tls_strict")?.unwrap_or(false);
     let mode = take_mode(query, is_strict, uses_tcp)?;
     add_defaults(query, if uses_tcp { mode } else { Some(Disable) }, is_strict)?;
+
     for parameter in query.take_all(&["gssencmode"])? {
         if parameter.value == "require" {
             return Err(
@@ -75,6 +76,7 @@ pub(super) fn take(
             ("require", ChannelBinding::Require),
         ])?);
     }
+
     let (mode, roots) = take_roots(query, mode)?;
     config.ssl_mode(match mode {
         Disable => SslMode::Disable,
@@ -90,8 +92,8 @@ pub(super) fn take(
 /// The last `sslmode` applies. Other libraries' parameters can only make it stricter.
 fn take_mode(query: &mut Query, is_strict: bool, uses_tcp: bool) -> UrlResult<Option<TlsMode>> {
     let names = ["sslmode", "ssl", "tls", "ssl_mode", "sslMode", "requiressl", "sslaccept"];
-    let mut own = None;
-    let mut foreign = None;
+    let mut libpq_mode = None;
+    let mut foreign_mode = None;
     let mut has_tls_flag = false;
     for parameter in query.take_all(&names)? {
         let mode = Some(match (parameter.name, bool::parse(&parameter)) {
@@ -105,14 +107,14 @@ fn take_mode(query: &mut Query, is_strict: bool, uses_tcp: bool) -> UrlResult<Op
         });
         has_tls_flag |= parameter.name == "tls" && bool::parse(&parameter).unwrap_or(false);
         match (parameter.name, parameter.value.as_str()) {
-            ("sslmode", _) => own = mode,
+            ("sslmode", _) => libpq_mode = mode,
             // libpq accepts this JDBC syntax too.
-            ("ssl", "true") => own = own.max(mode),
-            _ => foreign = foreign.max(mode),
+            ("ssl", "true") => libpq_mode = libpq_mode.max(mode),
+            _ => foreign_mode = foreign_mode.max(mode),
         }
     }
 
-    let mut mode = own.max(foreign);
+    let mut mode = libpq_mode.max(foreign_mode);
     let mut raise = |wanted: TlsMode, problem: &str, effect: &str| {
         if wanted > mode.unwrap_or(Prefer) && strict_or_warn(is_strict, problem, effect) {
             mode = Some(wanted);
@@ -121,12 +123,12 @@ fn take_mode(query: &mut Query, is_strict: bool, uses_tcp: bool) -> UrlResult<Op
     if has_tls_flag && uses_tcp {
         raise(VerifyFull, "`tls=true` doesn't verify a Postgres server", "verify it");
     }
-    if own.is_none() && uses_tcp {
-        if let Some((_, value)) = variable("sslmode") {
+    if libpq_mode.is_none() && uses_tcp {
+        if let Some(ExternalSetting { value, .. }) = variable("sslmode") {
             // A misspelled mode must not weaken anything.
             let wanted = TlsMode::named(&value).unwrap_or(VerifyFull);
             raise(wanted, "PGSSLMODE is ignored", "apply it");
-        } else if variable("requiressl").is_some_and(|(_, value)| value == "1") {
+        } else if variable("requiressl").is_some_and(|setting| setting.value == "1") {
             raise(Require, "PGREQUIRESSL is ignored", "apply it");
         }
     }
@@ -135,16 +137,19 @@ fn take_mode(query: &mut Query, is_strict: bool, uses_tcp: bool) -> UrlResult<Op
 
 /// Returns the CA file, and the mode that results from it.
 fn take_roots(query: &mut Query, mode: Option<TlsMode>) -> UrlResult<(TlsMode, Option<PathBuf>)> {
-    let all = query.take_all(&["sslrootcert"])?;
-    let file = all.iter().rfind(|root| root.value != "system");
+    let roots = query.take_all(&["sslrootcert"])?;
+    let file = roots.iter().rfind(|root| root.value != "system");
     // Anyone can get a publicly trusted certificate for their own domain, so the system's roots
     // always come with a check of the host name.
-    let mode = match (mode, all.iter().any(|root| root.value == "system")) {
-        (None | Some(VerifyFull), true) => VerifyFull,
-        (_, true) => return Err("`sslrootcert=system` requires `sslmode=verify-full`".into()),
+    let uses_system_roots = roots.iter().any(|root| root.value == "system");
+    let mode = match mode {
+        None | Some(VerifyFull) if uses_system_roots => VerifyFull,
+        _ if uses_system_roots => {
+            return Err("`sslrootcert=system` requires `sslmode=verify-full`".into());
+        }
         _ if file.is_some() => mode.unwrap_or(VerifyCa).max(VerifyCa),
-        (Some(VerifyCa), false) => VerifyFull,
-        (_, false) => mode.unwrap_or(Prefer),
+        Some(VerifyCa) => VerifyFull,
+        _ => mode.unwrap_or(Prefer),
     };
     Ok((mode, file.map(|file| PathBuf::from(&file.value))))
 }
@@ -153,14 +158,18 @@ fn take_roots(query: &mut Query, mode: Option<TlsMode>) -> UrlResult<(TlsMode, O
 fn add_defaults(query: &mut Query, mode: Option<TlsMode>, is_strict: bool) -> UrlResult {
     let supported = ["sslrootcert", "sslcert", "sslkey", "channel_binding"];
     for name in [&supported, UNSUPPORTED, &["gssencmode"]].concat() {
+        let mut setting = variable(name);
         // Below `require`, libpq falls back to plaintext, so its files guarantee nothing.
-        let found = variable(name).or_else(|| default_file(name).filter(|_| mode >= Some(Require)));
-        let Some((source, value)) = found else {
+        if setting.is_none() && mode >= Some(Require) {
+            setting = default_file(name);
+        }
+        let Some(ExternalSetting { source, value }) = setting else {
             continue;
         };
         if query.has(name) {
             continue;
         }
+
         let asks_for_nothing = matches!(
             (name, value.as_str()),
             (_, "disable" | "allow" | "prefer")
@@ -182,15 +191,22 @@ fn add_defaults(query: &mut Query, mode: Option<TlsMode>, is_strict: bool) -> Ur
     Ok(())
 }
 
-/// Returns the name and value of a parameter's environment variable.
-fn variable(parameter: &str) -> Option<(String, String)> {
-    let name = format!("PG{}", parameter.replace('_', "").to_ascii_uppercase());
-    let value = env::var_os(&name).filter(|value| !value.is_empty())?;
-    Some((name, value.display().to_string()))
+/// A setting that libpq would find outside the URL.
+struct ExternalSetting {
+    /// The environment variable or file, as shown in messages.
+    source: String,
+    value: String,
 }
 
-/// Returns the display name and path of a parameter's default file, if it exists.
-fn default_file(parameter: &str) -> Option<(String, String)> {
+/// Reads a parameter's environment variable.
+fn variable(parameter: &str) -> Option<ExternalSetting> {
+    let name = format!("PG{}", parameter.replace('_', "").to_ascii_uppercase());
+    let value = env::var_os(&name).filter(|value| !value.is_empty())?;
+    Some(ExternalSetting { source: name, value: value.display().to_string() })
+}
+
+/// Returns the path of a parameter's default file, if it exists.
+fn default_file(parameter: &str) -> Option<ExternalSetting> {
     let (_, file) = DEFAULT_FILES.iter().find(|(name, _)| *name == parameter)?;
     let path = if cfg!(windows) {
         PathBuf::from(env::var_os("APPDATA")?).join("postgresql").join(file)
@@ -198,5 +214,5 @@ fn default_file(parameter: &str) -> Option<(String, String)> {
         env::home_dir()?.join(".postgresql").join(file)
     };
     let text = path.display().to_string();
-    path.exists().then(|| (format!("`{text}`"), text))
+    path.exists().then(|| ExternalSetting { source: format!("`{text}`"), value: text })
 }

@@ -11,7 +11,8 @@ use crate::bus::log::Log;
 use crate::polling::poll_delay;
 
 /// The backoff while some rows are not deliverable yet.
-const WAITING_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
+const HELD_BACK_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
 /// Publishers normally number their rows immediately. If rows are still unnumbered after this
 /// delay, readers number them instead (U12).
 const NUMBERING_DELAY: Duration = Duration::from_millis(50);
@@ -21,27 +22,37 @@ const ERROR_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), POLL_INTE
 /// How long the watermark can stall before a warning is logged (U16).
 const STALL_WARNING_AFTER: Duration = Duration::from_secs(5);
 
+/// Whether a read left rows that aren't deliverable yet, and why.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PendingRows {
+    None,
+    /// An older transaction is still open, which holds back the watermark (U16).
+    HeldBack,
+    /// The rows haven't been numbered yet (U12).
+    Unnumbered,
+}
+
 /// Schedules the next poll of the log.
 #[derive(Debug)]
 pub(super) struct PollSchedule {
     next_poll: Instant,
-    waiting_backoff: Backoff,
+    held_back_backoff: Backoff,
     error_backoff: Backoff,
-    numbers_first: bool,
+    needs_numbering: bool,
     has_listener: bool,
     /// When the feed started, or last read a row.
-    moved_at: Instant,
+    advanced_at: Instant,
 }
 
 impl PollSchedule {
     pub(super) fn starting_now(has_listener: bool) -> Self {
         Self {
             next_poll: Instant::now(),
-            waiting_backoff: WAITING_BACKOFF,
+            held_back_backoff: HELD_BACK_BACKOFF,
             error_backoff: ERROR_BACKOFF,
-            numbers_first: false,
+            needs_numbering: false,
             has_listener,
-            moved_at: Instant::now(),
+            advanced_at: Instant::now(),
         }
     }
 
@@ -50,8 +61,8 @@ impl PollSchedule {
     }
 
     /// Returns whether the next poll must number rows first, and clears the flag.
-    pub(super) fn numbers_first(&mut self) -> bool {
-        std::mem::take(&mut self.numbers_first)
+    pub(super) fn take_needs_numbering(&mut self) -> bool {
+        std::mem::take(&mut self.needs_numbering)
     }
 
     pub(super) fn poll_now(&mut self) {
@@ -62,24 +73,23 @@ impl PollSchedule {
         self.next_poll = Instant::now() + self.error_backoff.next_without_jitter();
     }
 
-    /// Schedules the next poll once all deliverable rows have been read. `waiting` is true if more
-    /// rows are being held back.
-    pub(super) fn polled(&mut self, waiting: bool, uses_counter: bool, moved: bool) {
+    /// Schedules the next poll once all deliverable rows have been read.
+    pub(super) fn polled(&mut self, pending: PendingRows, has_advanced: bool) {
         self.error_backoff.reset();
-        if !waiting || moved {
-            self.waiting_backoff.reset();
+        if pending == PendingRows::None || has_advanced {
+            self.held_back_backoff.reset();
         }
-        if moved {
-            self.moved_at = Instant::now();
+        if has_advanced {
+            self.advanced_at = Instant::now();
         }
-        let delay = match (waiting, uses_counter) {
-            (false, _) if self.has_listener => POLL_INTERVAL,
-            (false, _) => poll_delay(self.moved_at.elapsed(), SHORTEST_POOLED_DELAY),
-            (true, true) => {
-                self.numbers_first = true;
+        let delay = match pending {
+            PendingRows::None if self.has_listener => POLL_INTERVAL,
+            PendingRows::None => poll_delay(self.advanced_at.elapsed(), SHORTEST_POOLED_DELAY),
+            PendingRows::Unnumbered => {
+                self.needs_numbering = true;
                 NUMBERING_DELAY
             }
-            (true, false) => self.waiting_backoff.next_without_jitter(),
+            PendingRows::HeldBack => self.held_back_backoff.next_without_jitter(),
         };
         self.next_poll = Instant::now() + delay;
     }
@@ -94,10 +104,10 @@ pub(super) struct StallDetector {
 }
 
 impl StallDetector {
-    pub(super) fn observe(&mut self, log: &Arc<Log>, watermark: u64, waiting: bool) {
-        if !waiting || watermark != self.watermark {
+    pub(super) fn observe(&mut self, log: &Arc<Log>, watermark: u64, is_held_back: bool) {
+        if !is_held_back || watermark != self.watermark {
             self.watermark = watermark;
-            self.since = waiting.then(Instant::now);
+            self.since = is_held_back.then(Instant::now);
             self.warned = false;
             return;
         }
