@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::connection::Connection;
 use crate::error::{ConnectError, from_transport, unavailable};
-use crate::lane::{Lane, Lanes};
+use crate::lane::{Access, Lane, Lanes};
 
 /// How long a request may wait out throttling. The kit cancels it after 5 s.
 const THROTTLE_TIMEOUT: Duration = Duration::from_millis(3_500);
@@ -121,7 +121,8 @@ impl Api {
                 }
                 StatusCode::TOO_MANY_REQUESTS => lane.pause(pause.unwrap_or_default()),
                 StatusCode::UNAUTHORIZED if may_reauthenticate => may_reauthenticate = false,
-                _ => return self.error(&method, code, &status).map_or(Ok(None), Err),
+                _ if is_missing_or_conflict(&method, code, &status) => return Ok(None),
+                _ => return Err(self.error(code, &status)),
             }
         }
     }
@@ -132,12 +133,12 @@ impl Api {
         lane: &Lane,
         request: Request<Body>,
     ) -> Option<Result<Response<Body>, BoxError>> {
-        let is_write = request.method() != Method::GET;
-        let deadlines = lane.deadlines(is_write);
+        let access = if request.method() == Method::GET { Access::Read } else { Access::Write };
+        let deadlines = lane.deadlines(access);
         let sent_at = Instant::now();
         let response = self.connection.send_unless_lost(request, deadlines, || self.probe()).await;
         // A request that was given up also raises the patience, in case it was only slow.
-        lane.record(is_write, sent_at.elapsed().min(deadlines.fail_after));
+        lane.record(access, sent_at.elapsed().min(deadlines.fail_after));
         response
     }
 
@@ -157,18 +158,14 @@ impl Api {
         body.collect_bytes().await.map_err(|error| from_transport(&error, &self.connection.server))
     }
 
-    /// Classifies an unsuccessful response. Returns `None` for a missing Lease or a conflict.
-    fn error(&self, method: &Method, code: StatusCode, status: &Status) -> Option<BoxError> {
+    /// Classifies an unsuccessful response.
+    fn error(&self, code: StatusCode, status: &Status) -> BoxError {
         let server = &self.connection.server;
         let namespace = self.namespace.clone();
         let message = excerpt(&status.message);
         let summary = format!("{server} returned {code}: {message}");
         let summary = summary.trim_end_matches([':', ' ']);
-        // Check the kind, so that a load balancer's 404 doesn't look like data loss, nor another
-        // object's conflict like a lost swap. A failed deletion names the kind instead of the resource.
-        Some(match (code.as_u16(), kind(status)) {
-            (404, "leases") => return None,
-            (409, "leases" | "Lease") if method != Method::GET => return None,
+        match (code.as_u16(), kind(status)) {
             (409, QUOTAS) => unavailable(format!(
                 "{summary}; too many objects are being created in namespace `{namespace}` at once, \
                  so if this persists, use a namespace without a quota on Leases"
@@ -199,11 +196,24 @@ impl Api {
             ))),
             (400 | 413 | 422, _) => StoreError::rejected(summary).into(),
             _ => summary.into(),
-        })
+        }
     }
 
     fn not_served(&self, path: &str) -> BoxError {
         format!("{} does not serve `{path}`", self.connection.server).into()
+    }
+}
+
+/// Returns whether a request failed because its Lease doesn't exist or a precondition failed.
+///
+/// This checks the kind, so that a load balancer's 404 doesn't look like data loss, nor another
+/// object's conflict like a lost swap.
+fn is_missing_or_conflict(method: &Method, code: StatusCode, status: &Status) -> bool {
+    match (code, kind(status)) {
+        (StatusCode::NOT_FOUND, "leases") => true,
+        // A failed deletion names the kind instead of the resource.
+        (StatusCode::CONFLICT, "leases" | "Lease") => method != Method::GET,
+        _ => false,
     }
 }
 

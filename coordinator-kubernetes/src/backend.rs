@@ -77,9 +77,9 @@ impl KubernetesBackend {
     }
 
     fn read_version(&self) -> Precompiled<'_, Result<String, ConnectError>> {
-        Precompiled::new(
-            async move { Ok(in_time(self.api.get::<Info>("/version")).await?.git_version) },
-        )
+        Precompiled::new(async move {
+            Ok(with_timeout(self.api.get::<Info>("/version")).await?.git_version)
+        })
     }
 
     fn open(
@@ -98,7 +98,7 @@ impl KubernetesBackend {
                 // A starting API server denies every request until it has loaded its Roles, so a denial
                 // is only final if the server was ready before the request.
                 Err(ConnectError::Forbidden(denial)) => {
-                    match in_time(api.stream("/readyz")).await {
+                    match with_timeout(api.stream("/readyz")).await {
                         Ok(_) => attempt().await,
                         Err(_) => Err(ConnectError::Unreachable {
                             server: api.connection.server.clone(),
@@ -117,9 +117,9 @@ impl KubernetesBackend {
         let prefix = config.prefix.clone();
         let names = Arc::new(Names::new(&prefix, &config.shared_leases));
         let store = LeaseStore::new(api.clone(), names.clone());
-        let identity = RecordName::identity();
+        let identity_name = RecordName::identity();
 
-        let may_write = async {
+        let check_permissions = async {
             if config.is_read_only {
                 return Ok(());
             }
@@ -129,9 +129,10 @@ impl KubernetesBackend {
                 checked => checked,
             }
         };
-        let (may_write, identity) =
-            tokio::join!(in_time(may_write), in_time(store.load(&identity)));
-        let is_initialized = may_write.and(identity)?.is_some();
+        let (permissions, identity) =
+            tokio::join!(with_timeout(check_permissions), with_timeout(store.load(&identity_name)));
+        permissions?;
+        let is_initialized = identity?.is_some();
         if !config.migrate && !is_initialized {
             return Err(ConnectError::NotInitialized { namespace, prefix });
         }
@@ -172,7 +173,7 @@ pub async fn check_writes(
     config: &KubernetesConfig,
 ) -> Result<(), ConnectError> {
     let names = Names::new(&config.prefix, &config.shared_leases);
-    in_time(Box::pin(permissions::check_writes(&backend.api, &names))).await
+    with_timeout(Box::pin(permissions::check_writes(&backend.api, &names))).await
 }
 
 impl From<KubernetesBackend> for Backend {
@@ -189,7 +190,9 @@ impl fmt::Debug for KubernetesBackend {
     }
 }
 
-async fn in_time<T>(call: impl Future<Output = Result<T, BoxError>>) -> Result<T, ConnectError> {
+async fn with_timeout<T>(
+    call: impl Future<Output = Result<T, BoxError>>,
+) -> Result<T, ConnectError> {
     let response = lenient_timeout(REQUEST_TIMEOUT, call).await.unwrap_or_else(|_| {
         Err(format!("the Kubernetes API server did not respond within {REQUEST_TIMEOUT:?}").into())
     });

@@ -202,7 +202,7 @@ impl KubernetesConfig {
         query.set("checkpoint_rate", &mut self.checkpoint_rate)?;
         query.set("tls_strict", &mut self.tls_strict)?;
         for parameter in query.take_all(&["shared_lease"])? {
-            let [group, election, lease] = split_shared_lease(parameter.encoded())
+            let SharedLease { group, election, lease } = split_shared_lease(parameter.encoded())
                 .ok_or_else(|| parameter.expected("`GROUP/ELECTION:LEASE`"))?;
             self = self.shared_lease(group, &election, lease);
         }
@@ -232,12 +232,12 @@ impl KubernetesConfig {
     }
 
     pub(crate) fn server_uri(&self) -> Result<Option<Uri>, ConnectError> {
-        match self.server.as_ref().map(|url| (url, url.parse())) {
-            None => Ok(None),
-            Some((url, Ok(uri))) if url.starts_with("https://") && !url.contains('@') => {
-                Ok(Some(uri))
-            }
-            Some(_) => Err(ConnectError::BadSetting(
+        let Some(url) = &self.server else {
+            return Ok(None);
+        };
+        match url.parse() {
+            Ok(uri) if url.starts_with("https://") && !url.contains('@') => Ok(Some(uri)),
+            Ok(_) | Err(_) => Err(ConnectError::BadSetting(
                 "server must have the form `https://HOST:PORT`".into(),
             )),
         }
@@ -264,12 +264,19 @@ impl KubernetesConfig {
     }
 }
 
+/// The parts of a `shared_lease` parameter.
+struct SharedLease {
+    group: String,
+    election: String,
+    lease: String,
+}
+
 /// Splits before decoding, so that a name can contain an escaped separator.
-fn split_shared_lease(encoded: &str) -> Option<[String; 3]> {
+fn split_shared_lease(encoded: &str) -> Option<SharedLease> {
     let (group, rest) = encoded.split_once('/')?;
     let (election, lease) = rest.rsplit_once(':')?;
     let decode = |text| percent_decoded(text).filter(|decoded| !decoded.is_empty());
-    Some([decode(group)?, decode(election)?, decode(lease)?])
+    Some(SharedLease { group: decode(group)?, election: decode(election)?, lease: decode(lease)? })
 }
 
 /// Checks that a setting is a DNS label, which makes it safe in paths, names and selectors.

@@ -87,10 +87,10 @@ impl Connection {
     /// client, because we don't know which runtime that client belongs to.
     pub(crate) fn runtime(&self) -> Handle {
         let session = self.session();
-        if self.rebuilder.is_none() || self.closer.is_closed() || session.running.is_closed() {
+        if self.rebuilder.is_none() || self.closer.is_closed() || session.has_runtime_stopped() {
             Handle::current()
         } else {
-            session.home.clone()
+            session.runtime.clone()
         }
     }
 
@@ -128,7 +128,7 @@ impl Connection {
                 .map_err(unavailable)?
                 .map_err(unavailable);
         }
-        if self.session().running.is_closed() {
+        if self.session().has_runtime_stopped() {
             self.rebuild().await;
         } else if self.session().needs_rebuild() && !self.is_rebuilding() {
             timeout(REBUILD_WAIT, self.rebuild()).await.ok();
@@ -143,7 +143,7 @@ impl Connection {
     ) -> Result<Response<Body>, BoxError> {
         let _in_flight = InFlight {
             session,
-            responses: session.responses.load(Ordering::Relaxed),
+            responses_before: session.responses.load(Ordering::Relaxed),
             sent_at: Instant::now(),
         };
         let response = session
@@ -175,15 +175,16 @@ impl Connection {
         let mut rebuilder = rebuilder.lock_owned().await;
         let session = self.session();
         let current = self.current.clone();
-        let is_due = rebuilder.not_before <= Instant::now() || session.running.is_closed();
-        if !(is_due && session.needs_rebuild()) || self.closer.is_closed() {
+        let is_due = rebuilder.not_before <= Instant::now() || session.has_runtime_stopped();
+        if !is_due || !session.needs_rebuild() || self.closer.is_closed() {
             return;
         }
+
         let rebuild = move || {
             rebuilder.cluster.reload();
             let is_refused = session.is_refused.load(Ordering::Relaxed);
-            let kept = if is_refused { None } else { session.credentials.clone() };
-            match Session::open(&rebuilder.cluster, kept) {
+            let credentials = if is_refused { None } else { session.credentials.clone() };
+            match Session::open(&rebuilder.cluster, credentials) {
                 Ok(next) => *current.lock() = next,
                 Err(error) => {
                     // Keep using the old client until it fails again.
@@ -223,15 +224,21 @@ struct Session {
     is_refused: AtomicBool,
     has_warned: AtomicBool,
     /// The runtime that created the client, or received it from the application.
-    home: Handle,
+    runtime: Handle,
     /// Closes when that runtime shuts down.
-    running: oneshot::Sender<()>,
+    runtime_alive: oneshot::Sender<()>,
 }
 
 impl Session {
-    /// Builds a client, and loads its credentials unless they are `kept`. This call is blocking.
-    fn open(cluster: &Cluster, kept: Option<Credentials>) -> Result<Arc<Self>, ConnectError> {
-        let credentials = kept.map_or_else(|| cluster.credentials(), Ok)?;
+    /// Builds a client, and loads its credentials unless they are given. This call is blocking.
+    fn open(
+        cluster: &Cluster,
+        credentials: Option<Credentials>,
+    ) -> Result<Arc<Self>, ConnectError> {
+        let credentials = match credentials {
+            Some(credentials) => credentials,
+            None => cluster.credentials()?,
+        };
         let certificate = credentials.certificate();
         let mut session = Self::start(cluster.client(credentials.clone())?);
         session.credentials = Some(credentials);
@@ -240,7 +247,7 @@ impl Session {
     }
 
     fn start(client: Client) -> Self {
-        let (running, dropped) = oneshot::channel();
+        let (runtime_alive, dropped) = oneshot::channel();
         tokio::spawn(dropped);
         Self {
             client,
@@ -250,8 +257,8 @@ impl Session {
             is_stale: false.into(),
             is_refused: false.into(),
             has_warned: false.into(),
-            home: Handle::current(),
-            running,
+            runtime: Handle::current(),
+            runtime_alive,
         }
     }
 
@@ -276,9 +283,13 @@ impl Session {
         }
     }
 
+    fn has_runtime_stopped(&self) -> bool {
+        self.runtime_alive.is_closed()
+    }
+
     fn needs_rebuild(&self) -> bool {
         self.is_stale.load(Ordering::Relaxed)
-            || self.running.is_closed()
+            || self.has_runtime_stopped()
             || self.is_refused.load(Ordering::Relaxed)
             || self.credentials.as_ref().and_then(Credentials::certificate) != self.certificate
     }
@@ -288,13 +299,13 @@ impl Session {
 /// each idle connection to a dead API server would cost another timeout.
 struct InFlight<'a> {
     session: &'a Session,
-    responses: u64,
+    responses_before: u64,
     sent_at: Instant,
 }
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        if self.session.responses.load(Ordering::Relaxed) == self.responses
+        if self.session.responses.load(Ordering::Relaxed) == self.responses_before
             && self.sent_at.elapsed() >= PATIENCE
         {
             self.session.discard_pool();

@@ -60,10 +60,10 @@ impl Credentials {
     }
 }
 
-/// Asks again halfway to the expiry. If a plugin fails or returns its cached token, it thus runs a
-/// few more times at shrinking intervals.
+/// Refreshes the credentials halfway to their expiry. If a plugin fails or returns its cached
+/// token, it thus runs a few more times at shrinking intervals.
 fn keep_fresh(source: &Source, latest: &Weak<Mutex<Issued>>, mut expires_at: Timestamp) {
-    let mut asked_at = Timestamp::now();
+    let mut last_attempt_at = Timestamp::now();
     let mut has_warned = false;
     loop {
         // One long sleep wouldn't count the time for which the machine is suspended.
@@ -72,7 +72,7 @@ fn keep_fresh(source: &Source, latest: &Weak<Mutex<Issued>>, mut expires_at: Tim
             return;
         };
         let now = Timestamp::now();
-        if now.duration_since(asked_at) < expires_at.duration_since(now) {
+        if now.duration_since(last_attempt_at) < expires_at.duration_since(now) {
             continue;
         }
         match source.issue() {
@@ -88,6 +88,6 @@ fn keep_fresh(source: &Source, latest: &Weak<Mutex<Issued>>, mut expires_at: Tim
                 tracing::warn!(%error, "cannot refresh the Kubernetes credentials; still using the previous ones");
             }
         }
-        asked_at = Timestamp::now();
+        last_attempt_at = Timestamp::now();
     }
 }

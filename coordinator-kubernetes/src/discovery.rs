@@ -53,9 +53,14 @@ impl Cluster {
 
     /// Rereads the kubeconfig, unless it is unusable or now points at another cluster.
     pub(crate) fn reload(&mut self) {
-        if self.context.is_some()
-            && let Ok((config, _)) = load(self.path.as_ref(), self.context.clone())
-            && config.cluster_url == self.config.cluster_url
+        if self.context.is_none() {
+            return;
+        }
+        let Ok((config, _)) = load(self.path.as_ref(), self.context.clone()) else {
+            return;
+        };
+        let is_same_cluster = config.cluster_url == self.config.cluster_url;
+        if is_same_cluster
             && transport::check_security(&config, &self.server, self.is_strict).is_ok()
         {
             self.config = config;
@@ -126,12 +131,17 @@ fn bypasses_proxy(server: &Uri) -> bool {
 }
 
 fn is_missing(error: &KubeconfigError) -> bool {
-    matches!(error, KubeconfigError::FindPath)
-        || matches!(error, KubeconfigError::ReadConfig(cause, _) if matches!(
+    match error {
+        KubeconfigError::FindPath => true,
+        // A container's user often can't enter its home directory.
+        KubeconfigError::ReadConfig(cause, _) => matches!(
             cause.kind(),
-            // A container's user often can't enter its home directory.
-            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory | io::ErrorKind::PermissionDenied
-        ))
+            io::ErrorKind::NotFound
+                | io::ErrorKind::NotADirectory
+                | io::ErrorKind::PermissionDenied
+        ),
+        _ => false,
+    }
 }
 
 fn in_cluster() -> Result<Config, ConnectError> {

@@ -104,7 +104,7 @@ pub(crate) fn is_full(error: &BoxError) -> bool {
 /// Classifies a request that got no response. Unless it was certainly never sent, the kit treats a
 /// failed write as indeterminate.
 pub(crate) fn from_transport(error: &kube::Error, server: &str) -> BoxError {
-    if let Some(error) = find(error) {
+    if let Some(error) = find::<AuthError>(error) {
         return unavailable(login_refused(error));
     }
     let reason = causes(error).last().map(ToString::to_string).unwrap_or_default();

@@ -25,10 +25,11 @@ pub(crate) fn load(
     if let Some(issued) = issued {
         return parse(issued.chain.as_bytes(), issued.key.as_bytes()).map(Some);
     }
-    let chain = user.client_certificate_data.as_deref();
-    let chain = read("client-certificate", chain, user.client_certificate.as_deref())?;
-    let key = user.client_key_data.as_ref().map(ExposeSecret::expose_secret);
-    match (chain, read("client-key", key, user.client_key.as_deref())?) {
+    let chain_data = user.client_certificate_data.as_deref();
+    let chain = read("client-certificate", chain_data, user.client_certificate.as_deref())?;
+    let key_data = user.client_key_data.as_ref().map(ExposeSecret::expose_secret);
+    let key = read("client-key", key_data, user.client_key.as_deref())?;
+    match (chain, key) {
         (Some(chain), Some(key)) => parse(&chain, &key).map(Some),
         (None, None) => Ok(None),
         (Some(_), None) | (None, Some(_)) => {
@@ -52,8 +53,14 @@ fn parse(chain: &[u8], key: &[u8]) -> Result<Identity, BoxError> {
 
 /// Reads a setting that is either inline or in a file.
 fn read(name: &str, data: Option<&str>, path: Option<&str>) -> Result<Option<Vec<u8>>, String> {
-    let decode =
-        |data| STANDARD.decode(data).map_err(|_| format!("`{name}-data` is not valid base64"));
-    let open = |path| fs::read(path).map_err(|error| format!("cannot read `{name}`: {error}"));
-    data.map(decode).or_else(|| path.map(open)).transpose()
+    let bytes = match (data, path) {
+        (Some(data), _) => {
+            STANDARD.decode(data).map_err(|_| format!("`{name}-data` is not valid base64"))?
+        }
+        (None, Some(path)) => {
+            fs::read(path).map_err(|error| format!("cannot read `{name}`: {error}"))?
+        }
+        (None, None) => return Ok(None),
+    };
+    Ok(Some(bytes))
 }

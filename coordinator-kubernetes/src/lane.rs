@@ -42,13 +42,25 @@ impl Lanes {
     }
 }
 
+#[derive(Clone, Copy)]
+pub(crate) enum Access {
+    Read,
+    Write,
+}
+
+/// How long the latest read and the latest write took.
+#[derive(Default)]
+struct Latencies {
+    read: Duration,
+    write: Duration,
+}
+
 pub(crate) struct Lane {
     permits: Semaphore,
     paused_until: Mutex<Instant>,
     max_pause: Duration,
-    /// How long the latest read and the latest write took. A lane's requests are alike, so these
-    /// predict the next ones.
-    latest: Mutex<[Duration; 2]>,
+    /// A lane's requests are alike, so these predict the next ones.
+    latencies: Mutex<Latencies>,
 }
 
 impl Lane {
@@ -57,7 +69,7 @@ impl Lane {
             permits: Semaphore::new(permits),
             paused_until: Mutex::new(Instant::now()),
             max_pause,
-            latest: Mutex::default(),
+            latencies: Mutex::default(),
         }
     }
 
@@ -80,23 +92,31 @@ impl Lane {
     }
 
     /// Adapts to a slow server, so that its requests aren't mistaken for lost ones (T8).
-    pub(crate) fn deadlines(&self, is_write: bool) -> Deadlines {
-        let latest = self.latest.lock()[usize::from(is_write)];
-        let probe_after = Patience::after(latest).limit();
+    pub(crate) fn deadlines(&self, access: Access) -> Deadlines {
+        let (latency, allowance) = match access {
+            Access::Read => (self.latencies.lock().read, Duration::ZERO),
+            Access::Write => (self.latencies.lock().write, WRITE_ALLOWANCE),
+        };
+        let probe_after = Patience::after(latency).limit();
         Deadlines {
             probe_after,
             // This has no upper bound, or a list that is slower than the probe might never complete.
-            fail_after: probe_after.max(latest * 2) + WRITE_ALLOWANCE * u32::from(is_write),
+            fail_after: probe_after.max(latency * 2) + allowance,
         }
     }
 
-    pub(crate) fn record(&self, is_write: bool, took: Duration) {
-        self.latest.lock()[usize::from(is_write)] = took;
+    pub(crate) fn record(&self, access: Access, latency: Duration) {
+        let mut latencies = self.latencies.lock();
+        match access {
+            Access::Read => latencies.read = latency,
+            Access::Write => latencies.write = latency,
+        }
     }
 
     pub(crate) fn pause(&self, retry_after: Duration) {
+        let pause = retry_after.max(MIN_PAUSE).min(self.max_pause);
         let mut until = self.paused_until.lock();
-        *until = (*until).max(Instant::now() + retry_after.max(MIN_PAUSE).min(self.max_pause));
+        *until = (*until).max(Instant::now() + pause);
     }
 }
 
@@ -109,9 +129,9 @@ mod tests {
     fn a_read_that_was_given_up_always_gets_more_time() {
         let lane = Lanes::new().lists;
         for _ in 0..5 {
-            let given = lane.deadlines(false).fail_after;
-            lane.record(false, given);
-            assert!(lane.deadlines(false).fail_after > given);
+            let given = lane.deadlines(Access::Read).fail_after;
+            lane.record(Access::Read, given);
+            assert!(lane.deadlines(Access::Read).fail_after > given);
         }
     }
 

@@ -47,15 +47,22 @@ pub(crate) fn from_revision(revision: &Revision) -> serde_json::Result<Lease> {
 /// writes therefore look alike only if they are less than a second apart, which the duration covers.
 pub(crate) struct Writer {
     id: String,
-    /// The last `renewTime`, and when it was computed.
-    last: Mutex<(Timestamp, Instant)>,
+    last_write: Mutex<LastWrite>,
+}
+
+struct LastWrite {
+    renew_time: Timestamp,
+    computed_at: Instant,
 }
 
 impl Writer {
     pub(crate) fn new() -> Self {
         Self {
             id: format!("{:016x}", RandomState::new().hash_one(std::process::id())),
-            last: Mutex::new((Timestamp::now(), Instant::now())),
+            last_write: Mutex::new(LastWrite {
+                renew_time: Timestamp::now(),
+                computed_at: Instant::now(),
+            }),
         }
     }
 
@@ -64,13 +71,16 @@ impl Writer {
         // A restarted holder's clock may repeat a `renewTime`, so that also counts as a transition.
         let is_ours = is_stamped(lease) && annotation(lease, WRITER) == Some(&self.id);
         let spec = lease.spec.get_or_insert_default();
-        let (name, ttl) = holder.map(|holder| (holder.name, holder.ttl)).unzip();
-        if name.is_some() && !(is_ours && name == spec.holder_identity) {
+        let ttl = holder.as_ref().map_or(Duration::ZERO, |holder| holder.ttl);
+        let name = holder.map(|holder| holder.name);
+        let is_renewal = is_ours && name == spec.holder_identity;
+        if name.is_some() && !is_renewal {
             let next = spec.lease_transitions.and_then(|count| count.checked_add(1));
             spec.lease_transitions = Some(next.unwrap_or(0));
             spec.acquire_time = Some(now.clone());
         }
-        let seconds = ttl.unwrap_or_default().as_nanos().div_ceil(1_000_000_000) + 1;
+
+        let seconds = ttl.as_nanos().div_ceil(1_000_000_000) + 1;
         spec.lease_duration_seconds = Some(seconds.try_into().unwrap_or(i32::MAX));
         spec.holder_identity = name;
         spec.renew_time = Some(now);
@@ -83,11 +93,11 @@ impl Writer {
 
     /// Follows the wall clock, but keeps advancing if that clock is set back.
     fn renew_time(&self, wall: Timestamp, now: Instant) -> Timestamp {
-        let mut last = self.last.lock();
-        let (previous, computed_at) = *last;
-        let advanced = previous.checked_add(now.saturating_duration_since(computed_at));
+        let mut last_write = self.last_write.lock();
+        let elapsed = now.saturating_duration_since(last_write.computed_at);
+        let advanced = last_write.renew_time.checked_add(elapsed);
         let renew_time = advanced.unwrap_or(wall).max(wall);
-        *last = (renew_time, now.max(computed_at));
+        *last_write = LastWrite { renew_time, computed_at: now.max(last_write.computed_at) };
         renew_time
     }
 }

@@ -36,8 +36,8 @@
 //!
 //! A backend keeps one watch open, plus one per shared Lease, and has at most 48 requests in
 //! flight. Renewals have their own share, so they never queue behind checkpoints. After a 429
-//! response, lists and checkpoints pause for `Retry-After`. Other requests pause for one second,
-//! because a longer delay could cost the process its leases.
+//! response, lists and checkpoints pause for `Retry-After`. Renewals pause for 250 ms and other
+//! requests for one second, because a longer delay could cost the process its leases.
 //!
 //! See `docs/kubernetes.md` in the repository for setup, limits and backups.
 

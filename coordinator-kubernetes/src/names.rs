@@ -115,6 +115,7 @@ fn readable(record: &RecordName) -> String {
     text
 }
 
+/// Returns the top 80 bits of the text's hash, in hexadecimal.
 fn hash(text: &str) -> String {
     format!("{:020x}", xxh3_128(text.as_bytes()) >> 48)
 }

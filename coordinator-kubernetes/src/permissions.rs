@@ -18,17 +18,18 @@ pub(crate) async fn check_writes(api: &Api, names: &Names) -> Result<(), BoxErro
     let mut lease = Lease::default();
     names.apply(&record, &mut lease.metadata);
     Writer::new().write(&mut lease, &[], None);
-    let new = serde_json::to_vec(&lease)?;
+    let create_body = serde_json::to_vec(&lease)?;
     // Without a UID, the API server would treat the update of a missing Lease as a creation.
     lease.metadata.uid = Some("permission-check".to_owned());
     lease.metadata.resource_version = Some("1".to_owned());
-    let changed = serde_json::to_vec(&lease)?;
-    let options = serde_json::to_vec(&json!({ "dryRun": ["All"] }))?;
+    let update_body = serde_json::to_vec(&lease)?;
+    let delete_body = serde_json::to_vec(&json!({ "dryRun": ["All"] }))?;
+
     let path = format!("{}/{}", api.leases(), names.lease(&record));
     let (delete, update, create) = join3(
-        dry_run(api, Method::DELETE, &path, options),
-        dry_run(api, Method::PUT, &path, changed),
-        dry_run(api, Method::POST, &api.leases(), new),
+        dry_run(api, Method::DELETE, &path, delete_body),
+        dry_run(api, Method::PUT, &path, update_body),
+        dry_run(api, Method::POST, &api.leases(), create_body),
     )
     .await;
     // Report the creation last, so that a full quota doesn't hide a missing verb.
@@ -37,5 +38,5 @@ pub(crate) async fn check_writes(api: &Api, names: &Names) -> Result<(), BoxErro
 
 async fn dry_run(api: &Api, method: Method, path: &str, body: Vec<u8>) -> Result<(), BoxError> {
     let path = format!("{path}?dryRun=All");
-    api.call(&api.lanes.other, method, &path, body.into()).await.map(|_: Option<IgnoredAny>| ())
+    api.call::<IgnoredAny>(&api.lanes.other, method, &path, body.into()).await.map(drop)
 }

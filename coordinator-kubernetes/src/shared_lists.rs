@@ -108,21 +108,23 @@ impl Turn {
         let failure_limit = queue.lock().failures + MAX_FAILURES;
         let wait_limit = Instant::now() + MAX_WAIT;
         loop {
-            let (sent, until) = {
+            let (in_flight, deadline) = {
                 let mut state = queue.lock();
-                let Some(sent) = state.latest.as_ref().filter(|sent| !sent.is_over()) else {
+                let Some(in_flight) =
+                    state.latest.as_ref().filter(|in_flight| !in_flight.is_over())
+                else {
                     return Self::take(queue, &mut state);
                 };
-                let mut until = sent.overdue_at;
+                let mut deadline = in_flight.overdue_at;
                 if state.failures >= failure_limit {
-                    until = until.min(wait_limit);
+                    deadline = deadline.min(wait_limit);
                 }
-                if until <= Instant::now() {
+                if deadline <= Instant::now() {
                     return Self::take(queue, &mut state);
                 }
-                (sent.clone(), until)
+                (in_flight.clone(), deadline)
             };
-            timeout_at(until, sent.until_over()).await.ok();
+            timeout_at(deadline, in_flight.until_over()).await.ok();
         }
     }
 

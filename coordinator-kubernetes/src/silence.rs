@@ -20,7 +20,7 @@ pub(crate) struct Deadlines {
 
 /// When the probes that were answered had been sent.
 #[derive(Clone, Copy, Default)]
-struct Answered {
+struct AnsweredProbes {
     latest: Option<Instant>,
     /// The latest probe that overtook an earlier one, which shows that an outage has ended.
     after_outage: Option<Instant>,
@@ -28,7 +28,7 @@ struct Answered {
 
 #[derive(Default)]
 pub(crate) struct Silence {
-    answered: watch::Sender<Answered>,
+    answered: watch::Sender<AnsweredProbes>,
     /// Lets all overdue requests share one series of probes.
     probing: Mutex<()>,
 }
@@ -66,18 +66,18 @@ impl Silence {
         self.until(|answered| answered.latest > Some(opened_at)).await;
     }
 
-    async fn until(&self, condition: impl FnMut(&Answered) -> bool) {
+    async fn until(&self, condition: impl FnMut(&AnsweredProbes) -> bool) {
         // This can't fail, because `self` owns the sender.
         self.answered.subscribe().wait_for(condition).await.ok();
     }
 
     async fn probe_until_answered<F: Future<Output = bool>>(&self, probe: impl Fn() -> F) {
         let redial = Redial::default();
-        let mut first_at = None;
+        let mut first_sent_at = None;
         let mut send = || {
             let sent_at = Instant::now();
             let response = probe();
-            first_at.get_or_insert(sent_at);
+            first_sent_at.get_or_insert(sent_at);
             async move { response.await.then_some(sent_at) }
         };
         let sent_at = loop {
@@ -88,7 +88,7 @@ impl Silence {
         };
         self.answered.send_modify(|answered| {
             answered.latest = Some(sent_at);
-            if first_at.is_some_and(|first| sent_at > first) {
+            if first_sent_at.is_some_and(|first| sent_at > first) {
                 answered.after_outage = Some(sent_at);
             }
         });

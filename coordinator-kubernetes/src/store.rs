@@ -71,18 +71,18 @@ impl LeaseStore {
         selector: String,
         requirement: Option<&str>,
     ) -> Result<(Listing, Changes), BoxError> {
-        let listed = match requirement {
+        let list_selector = match requirement {
             Some(requirement) if selector.starts_with("labelSelector=") => {
                 format!("{selector},{requirement}")
             }
             _ => selector.clone(),
         };
-        let (listing, version) = select(&self.api, &self.names, &listed).await?;
+        let (listing, version) = select(&self.api, &self.names, &list_selector).await?;
         let watch = Watch::open(self.api.clone(), selector, version).await?;
         let changes =
             stream::try_unfold((watch, self.names.clone()), |(mut watch, names)| async move {
-                let change = next_change(&mut watch, &names).await;
-                change.map(|change| change.zip(Some((watch, names))))
+                let change = next_change(&mut watch, &names).await?;
+                Ok(change.map(|change| (change, (watch, names))))
             });
         Ok((listing, changes.boxed()))
     }
@@ -119,15 +119,15 @@ impl ClocklessStore for LeaseStore {
     async fn names(&self, prefix: &str) -> Result<Option<Vec<RecordName>>, BoxError> {
         let first_page = format!("{}?{}&limit=500", self.api.leases(), self.names.select_all());
         let mut path = first_page.clone();
-        let mut found = Vec::new();
+        let mut records = Vec::new();
         loop {
             let page: ObjectList<Lease> = self.api.get(&path).await?;
             let names = page.iter().filter_map(|lease| self.names.record(&lease.metadata));
-            found.extend(names.filter(|name| name.as_str().starts_with(prefix)));
+            records.extend(names.filter(|name| name.as_str().starts_with(prefix)));
             match page.metadata.continue_.filter(|token| !token.is_empty()) {
                 // The token is URL-safe base64.
                 Some(token) => path = format!("{first_page}&continue={token}"),
-                None => return Ok(Some(found)),
+                None => return Ok(Some(records)),
             }
         }
     }
@@ -230,6 +230,7 @@ async fn next_change(
 
 /// Interleaves the streams until any of them ends, after which changes would be missing.
 fn merge(streams: Vec<Changes>) -> Changes {
+    // Mark each stream's end with a `None`, at which `scan` stops.
     let terminated =
         streams.into_iter().map(|changes| changes.map(Some).chain(stream::iter([None])));
     stream::select_all(terminated).scan((), |(), change| ready(change)).boxed()

@@ -27,6 +27,7 @@ pub(crate) fn client(config: &Config, credentials: Credentials) -> Result<Client
     let identity = identity::load(&config.auth_info, issued.as_deref())?;
     let expires_at = issued.and_then(|certificate| certificate.expires_at);
     let tls = Tls::new(config, identity)?;
+
     let dialer = dialer(config.proxy_url.as_ref(), &tls)?;
     let mut connector = TimeoutConnector::new(service_fn(move |server| {
         let tls = tls.clone();
@@ -37,6 +38,7 @@ pub(crate) fn client(config: &Config, credentials: Credentials) -> Result<Client
     connector.set_connect_timeout(config.connect_timeout);
     connector.set_read_timeout(config.read_timeout);
     connector.set_write_timeout(config.write_timeout);
+
     let pool = hyper_util::client::legacy::Builder::new(TokioExecutor::new());
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())

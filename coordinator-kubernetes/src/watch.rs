@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{BoxError, Bytes};
+use http::StatusCode;
 use http_body_util::BodyExt as _;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::WatchEvent;
@@ -29,7 +30,7 @@ pub(crate) struct Watch {
     selector: String,
     /// The `resourceVersion` to resume from.
     version: String,
-    opened_at: Instant,
+    requested_at: Instant,
     connected_at: Instant,
     body: Body,
     unread: Bytes,
@@ -45,7 +46,7 @@ impl Watch {
             api,
             selector,
             version,
-            opened_at: Instant::now(),
+            requested_at: Instant::now(),
             connected_at: Instant::now(),
             body: Body::empty(),
             unread: Bytes::new(),
@@ -58,7 +59,7 @@ impl Watch {
     pub(crate) async fn next(&mut self) -> Result<Option<Change>, BoxError> {
         loop {
             let Some(line) = self.next_line().await? else {
-                if self.opened_at.elapsed() < MIN_DURATION {
+                if self.requested_at.elapsed() < MIN_DURATION {
                     return Ok(None);
                 }
                 self.request().await?;
@@ -71,7 +72,7 @@ impl Watch {
                     self.version = bookmark.metadata.resource_version;
                     continue;
                 }
-                WatchEvent::Error(status) if status.code == 410 => return Ok(None),
+                WatchEvent::Error(status) if status.code == StatusCode::GONE => return Ok(None),
                 WatchEvent::Error(status) => return Err(status.message.into()),
             };
             let (Change::Written(lease) | Change::Deleted(lease)) = &change;
@@ -89,8 +90,8 @@ impl Watch {
             SERVER_TIMEOUT.as_secs(),
             self.version,
         );
-        self.opened_at = Instant::now();
-        self.body = in_time(self.opened_at, self.api.stream(&path)).await??;
+        self.requested_at = Instant::now();
+        self.body = with_timeout(self.requested_at, self.api.stream(&path)).await??;
         // The request may have been repeated on a new connection.
         self.connected_at = Instant::now();
         Ok(())
@@ -108,7 +109,7 @@ impl Watch {
             }
             let frame = tokio::select! {
                 biased;
-                frame = in_time(self.opened_at, self.body.frame()) => frame?,
+                frame = with_timeout(self.requested_at, self.body.frame()) => frame?,
                 () = self.api.connection.silence.until_suspect(self.connected_at) => None,
             };
             let Some(frame) = frame else {
@@ -119,8 +120,11 @@ impl Watch {
     }
 }
 
-async fn in_time<F: Future>(opened_at: Instant, step: F) -> Result<F::Output, &'static str> {
-    timeout_at(opened_at + CLIENT_TIMEOUT, step)
+async fn with_timeout<F: Future>(
+    requested_at: Instant,
+    step: F,
+) -> Result<F::Output, &'static str> {
+    timeout_at(requested_at + CLIENT_TIMEOUT, step)
         .await
         .map_err(|_| "the watch's connection stopped responding")
 }

@@ -11,12 +11,16 @@ pub(super) fn run(plugin: &ExecConfig) -> Result<Value, AuthError> {
     let program = plugin.command.as_ref().ok_or(AuthError::MissingCommand)?;
     let mut command = Command::new(program);
     command.args(plugin.args.iter().flatten());
-    let variables = plugin.env.iter().flatten();
-    command.envs(variables.filter_map(|variable| variable.get("name").zip(variable.get("value"))));
+    for variable in plugin.env.iter().flatten() {
+        if let (Some(name), Some(value)) = (variable.get("name"), variable.get("value")) {
+            command.env(name, value);
+        }
+    }
     let interactive = plugin.interactive_mode != Some(ExecInteractiveMode::Never);
     if interactive {
         command.stdin(Stdio::inherit()).stderr(Stdio::inherit());
     }
+
     let mut spec = json!({ "interactive": interactive });
     if plugin.provide_cluster_info {
         spec["cluster"] = json!(plugin.cluster);

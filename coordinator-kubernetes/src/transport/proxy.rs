@@ -30,23 +30,24 @@ pub(super) fn dialer(proxy: Option<&Uri>, tls: &Tls) -> Result<Dialer, BoxError>
     match proxy.scheme_str() {
         Some("http" | "https") => {
             let mut tunnel = Tunnel::new(proxy.clone(), tls.over(tcp));
-            if let Some(login) = login(proxy).map(|parts| parts.join(":")) {
-                tunnel = tunnel.with_auth(format!("Basic {}", STANDARD.encode(login)).try_into()?);
+            if let Some(Login { user, password }) = login(proxy) {
+                let encoded = STANDARD.encode(format!("{user}:{password}"));
+                tunnel = tunnel.with_auth(format!("Basic {encoded}").try_into()?);
             }
             Ok(Dialer::new(tunnel.map_err(BoxError::from)))
         }
         Some("socks5") => {
             let socks = SocksV5::new(proxy.clone(), direct);
             let anonymous = Dialer::new(socks.clone().map_err(BoxError::from));
-            let Some([user, password]) = login(proxy) else {
+            let Some(Login { user, password }) = login(proxy) else {
                 return Ok(anonymous);
             };
             // hyper only offers one method at a time, and the proxy may not want a login.
             let socks = socks.with_auth(user, password);
             Ok(Dialer::new(service_fn(move |server: Uri| {
-                let second = anonymous.clone().oneshot(server.clone());
-                let first = socks.clone().oneshot(server);
-                first.or_else(|error| second.map_err(|_| BoxError::from(error)))
+                let without_login = anonymous.clone().oneshot(server.clone());
+                let with_login = socks.clone().oneshot(server);
+                with_login.or_else(|error| without_login.map_err(|_| BoxError::from(error)))
             })))
         }
         // The URL can contain a password, so don't quote it.
@@ -54,8 +55,13 @@ pub(super) fn dialer(proxy: Option<&Uri>, tls: &Tls) -> Result<Dialer, BoxError>
     }
 }
 
-fn login(proxy: &Uri) -> Option<[String; 2]> {
+struct Login {
+    user: String,
+    password: String,
+}
+
+fn login(proxy: &Uri) -> Option<Login> {
     let (login, _) = proxy.authority()?.as_str().rsplit_once('@')?;
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
-    Some([user, password].map(leniently_decoded))
+    Some(Login { user: leniently_decoded(user), password: leniently_decoded(password) })
 }

@@ -31,6 +31,7 @@ impl Tls {
         #[allow(deprecated, reason = "in rustls 0.23.48 and later")]
         drop(rustls::crypto::ring::default_provider().install_default());
         let provider = CryptoProvider::get_default().cloned().map_or_else(crypto_provider, Ok)?;
+
         let uses_tls = is_https(&config.cluster_url) || config.proxy_url.iter().any(is_https);
         let verifies = uses_tls && !config.accept_invalid_certs;
         let settings = TlsSettings {
@@ -46,12 +47,13 @@ impl Tls {
         let client = settings
             .client_config_with(verifier, provider)
             .map_err(|error| format!("the client certificate is invalid: {error}"))?;
+
         let server_name = config
             .tls_server_name
             .clone()
             .map(ServerName::try_from)
             .transpose()
-            .or(Err("`tls-server-name` is invalid"))?;
+            .map_err(|_| "`tls-server-name` is invalid")?;
         let roots = config.root_cert_file.clone().map(TlsData::File);
         Ok(Self {
             config: Arc::new(client),
