@@ -52,7 +52,7 @@ impl AssignmentRequests for Requests {
         keyspace: &Keyspace,
     ) -> Result<Option<StoredDocument>, StoreError> {
         let reply = self.run_on_assignment(&LOAD, group, keyspace, Vec::new()).await?;
-        stored(reply.list()?)
+        parse_document(reply.list()?)
     }
 
     async fn lead(
@@ -64,7 +64,7 @@ impl AssignmentRequests for Requests {
         let args = vec![token.to_string().into(), keyspace.as_str().to_owned().into()];
         let reply = self.run_on_assignment(&LEAD, group, keyspace, args).await?;
         match Verdict::parse(&reply)? {
-            (Verdict::Leading, parts) => Ok(PlannerFence::Led(stored(parts)?)),
+            (Verdict::Leading, parts) => Ok(PlannerFence::Led(parse_document(parts)?)),
             (Verdict::Fenced, parts) => Ok(PlannerFence::Fenced { by: part(parts, 0)?.token()? }),
             (other, _) => Err(other.unexpected()),
         }
@@ -82,7 +82,7 @@ impl AssignmentRequests for Requests {
             or_empty(swap.expected).into(),
             or_empty(swap.floor).into(),
             swap.document.clone(),
-            netstrings(named(&swap.document).iter().map(incarnation_id)),
+            netstrings(referenced_members(&swap.document).iter().map(incarnation_id)),
             netstrings(swap.ended.iter().map(incarnation_id)),
         ];
         let reply = self.connections.run(&SWAP, &tag, &keys, args).await?;
@@ -130,12 +130,12 @@ impl AssignmentRequests for Requests {
 
 /// Returns the incarnations a document references, whose tombstones must be kept (G7). Returns an
 /// empty list if the document format is unknown.
-fn named(document: &Bytes) -> Vec<MemberLife> {
+fn referenced_members(document: &Bytes) -> Vec<MemberLife> {
     Document::decode(Epoch::new(0), document).map(|decoded| decoded.members).unwrap_or_default()
 }
 
 /// Parses an `{epoch, document}` reply.
-fn stored(parts: &[Value]) -> Result<Option<StoredDocument>, StoreError> {
+fn parse_document(parts: &[Value]) -> Result<Option<StoredDocument>, StoreError> {
     let Some(epoch) = part(parts, 0)?.maybe_number()? else {
         return Ok(None);
     };

@@ -126,8 +126,8 @@ impl ClusterBus for RedisBus {
         for topic in topics {
             check_topic("subscribe to", topic)?;
         }
-        let any = topics.first().cloned().unwrap_or(Topic::new("*"));
-        let failed = |error: StoreError| error.into_bus_error("subscribe to", &any);
+        let first_topic = topics.first().cloned().unwrap_or(Topic::new("*"));
+        let failed = |error: StoreError| error.into_bus_error("subscribe to", &first_topic);
         if topics.iter().any(Topic::is_channel) {
             start.must_be_now()?;
             return self.channels.subscribe(&self.connections, topics).await.map_err(failed);

@@ -11,7 +11,7 @@ use coordinator_core::{
 };
 
 use crate::names::{Tag, prefix_pattern};
-use crate::reply::{Value, part, split_head};
+use crate::reply::{Value, flag, part, split_head};
 use crate::requests::Requests;
 use crate::scan::scan;
 use crate::script::{Script, script};
@@ -91,7 +91,7 @@ impl CheckpointRequests for Requests {
         let tag = self.tag(group);
         let key = checkpoints_key(&tag, keyspace.as_str());
         let mut list = BTreeMap::new();
-        for row in scan(&self.connections, &LIST, (&tag, key), &[]).await? {
+        for row in scan(&self.connections, &LIST, &tag, key, &[]).await? {
             let (shard, parts) = split_head(&row)?;
             let shard = shard.parse().map_err(|_| StoreError::unreadable(shard))?;
             let fence = part(parts, 0)?.token()?;
@@ -108,7 +108,7 @@ impl CheckpointRequests for Requests {
         let tag = self.tag(group);
         let prefix = checkpoints_key(&tag, "");
         let args = [prefix_pattern(&String::from_utf8_lossy(&prefix)).into()];
-        let rows = scan(&self.connections, &KEYSPACES, (&tag, prefix), &args).await?;
+        let rows = scan(&self.connections, &KEYSPACES, &tag, prefix, &args).await?;
         let keyspaces =
             rows.iter().map(|row| row.text().map(Keyspace::from)).collect::<Result<_, _>>()?;
         Ok(Some(keyspaces))
@@ -149,7 +149,7 @@ impl CheckpointRequests for Requests {
         let connections = &self.connections;
         let tag = self.tag(group);
         let marks_tag = connections.has_identity_per_tag() && !connections.config.is_read_only;
-        let args = vec![if marks_tag { "1" } else { "0" }.into()];
+        let args = vec![flag(marks_tag)];
         let reply = connections.run(&STORE_TIME, &tag, &[], args).await?;
         let parts = reply.list()?;
         let since = parts.get(1).map(Value::number).transpose()?;

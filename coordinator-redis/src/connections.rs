@@ -29,7 +29,7 @@ use crate::pubsub_mode;
 use crate::read_only;
 use crate::reply::Value;
 use crate::script::Script;
-use crate::server_info::{self, ServerInfo};
+use crate::server_info::{self, ServerInfo, ServerInfoQuery};
 use crate::store_error::unusable;
 
 /// Valid range for `max_ttl`.
@@ -112,13 +112,14 @@ impl Connections {
             let config = shared_config.clone();
             Box::pin(async move { client::connect(&endpoint, factory, &config).await })
         });
-        Self::connect_with((open_client, closer), &user, database, config).await
+        Self::connect_with(open_client, closer, &user, database, config).await
     }
 
     /// Connects and runs the startup checks. `user` and `database` must match what `open_client`
     /// uses. An empty `user` means the default user.
     pub(crate) fn connect_with(
-        (open_client, closer): (ClientOpener, Closer),
+        open_client: ClientOpener,
+        closer: Closer,
         user: &str,
         database: i64,
         config: RedisConfig,
@@ -133,15 +134,19 @@ impl Connections {
 
             let own_channel = names.own_channel(rand::random());
             let identity_check = IdentityCheck::new(&config, settings.lag());
-            let mode = pubsub_mode::preferred(&client, &config, &settings);
-            let namespace = (&names, &config);
+            let preferred_mode = pubsub_mode::preferred(&client, &config, &settings);
+            let query = ServerInfoQuery {
+                names: &names,
+                config: &config,
+                identity: &identity_check,
+                preferred_mode,
+            };
             let (client, info) = if config.is_read_only {
                 read_only::warn_about_replica(&client, &settings);
-                read_only::handshake(&client, namespace, &identity_check, mode).await?
+                read_only::handshake(&client, &query).await?
             } else {
                 let channels = [names.own_tag().channel(), own_channel.clone()];
-                let reply =
-                    server_info::query(&client, namespace, &identity_check, mode, &channels).await;
+                let reply = query.run(&client, &channels).await;
                 let info = server_info::check(reply, &client, &config)?;
                 (client, info)
             };
@@ -196,7 +201,8 @@ impl Connections {
     pub(crate) fn note_ttl(&self, ttl: Duration) {
         self.client.note_ttl(ttl);
         let mut risk_log = self.risk_log.lock();
-        if risk_log.note_ttl(ttl) {
+        let is_shortest = risk_log.note_ttl(ttl);
+        if is_shortest {
             risk_log.check(&self.settings());
         }
     }
@@ -217,11 +223,13 @@ impl Connections {
             .map(|error| error.to_string().into());
 
         let current_mode = *self.pubsub_mode.borrow();
-        let wanted = self.client.is_cluster().then_some(current_mode);
-        let namespace = (&self.names, &self.config);
-        let info = server_info::query(&self.client, namespace, &self.identity_check, wanted, &[])
-            .await
-            .map_err(|error| unusable(&host, error))?;
+        let query = ServerInfoQuery {
+            names: &self.names,
+            config: &self.config,
+            identity: &self.identity_check,
+            preferred_mode: self.client.is_cluster().then_some(current_mode),
+        };
+        let info = query.run(&self.client, &[]).await.map_err(|error| unusable(&host, error))?;
         self.identity_check.set_lag(settings.lag());
         if let Err(error) = pubsub_mode::check(info.pubsub_mode, &settings, &self.config) {
             tracing::error!(
@@ -231,8 +239,8 @@ impl Connections {
         }
         pubsub_mode::adopt(&self.pubsub_mode, info.pubsub_mode);
 
-        let before = self.guarantees();
-        let old = std::mem::replace(
+        let old_guarantees = self.guarantees();
+        let old_state = std::mem::replace(
             &mut *self.server_state.lock(),
             ServerState {
                 settings: Arc::new(settings),
@@ -241,13 +249,13 @@ impl Connections {
                 is_settled: pubsub_mode::is_settled(info.pubsub_mode_age),
             },
         );
-        if pubsub_mode::is_settled(info.pubsub_mode_age) && !old.is_settled {
+        if pubsub_mode::is_settled(info.pubsub_mode_age) && !old_state.is_settled {
             pubsub_mode::announce_settled(&self.pubsub_mode);
         }
 
-        guarantees::log_changes(&before, &self.guarantees());
+        guarantees::log_changes(&old_guarantees, &self.guarantees());
         self.risk_log.lock().check(&self.settings());
-        match (&old.refusal, &refusal) {
+        match (&old_state.refusal, &refusal) {
             (None, Some(why)) => tracing::error!(
                 why = &**why,
                 "unsafe Redis eviction policy; not granting new leases or shards"
@@ -259,7 +267,7 @@ impl Connections {
             (Some(_), Some(_)) | (None, None) => {}
         }
         // Until the quarantine starts, every dry run reports a new identity.
-        if *old.identity != *info.identity && !self.config.is_read_only {
+        if *old_state.identity != *info.identity && !self.config.is_read_only {
             log_quarantine(&self.config.namespace, &info);
         }
         Ok(())
@@ -387,11 +395,11 @@ pub(crate) async fn listen(
 ) -> Result<Listener, ConnectError> {
     let failed = |error| unusable(&client.address(), error);
     let listener = open_listener(client).await?;
-    let group = names.own_tag().channel();
-    for channel in [own_channel.clone(), group.clone()] {
+    let namespace_channel = names.own_tag().channel();
+    for channel in [own_channel.clone(), namespace_channel.clone()] {
         listener.control.subscribe(channel).await.map_err(failed)?;
     }
-    listener.control.unsubscribe(group).await.map_err(failed)?;
+    listener.control.unsubscribe(namespace_channel).await.map_err(failed)?;
     Ok(listener)
 }
 

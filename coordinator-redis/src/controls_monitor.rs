@@ -26,10 +26,11 @@ pub(crate) async fn run(weak: Weak<Connections>) {
         sleep(INTERVAL).await;
         if let Some(connections) = weak.upgrade()
             && connections.uses_assignments.load(Ordering::Relaxed)
-            && let key = connections.names.tag(GROUP).identity()
-            && let Err(error) = store_status::check(&connections, key).await
         {
-            tracing::debug!(?error, "cannot check the identity of the controls");
+            let key = connections.names.tag(GROUP).identity();
+            if let Err(error) = store_status::check(&connections, key).await {
+                tracing::debug!(?error, "cannot check the identity of the controls");
+            }
         }
     }
 }

@@ -133,25 +133,25 @@ impl Endpoint {
         let path = decoded(path)?;
 
         // Valkey uses the same protocol but has its own URL schemes.
-        let like_redis = scheme.replacen("valkey", "redis", 1);
-        let is_rediss = like_redis.starts_with("rediss");
+        let redis_scheme = scheme.replacen("valkey", "redis", 1);
+        let is_rediss = redis_scheme.starts_with("rediss");
         let prefix = if is_rediss { "rediss" } else { "redis" };
-        let kind = like_redis.strip_prefix(prefix).unwrap_or(&like_redis);
+        let kind = redis_scheme.strip_prefix(prefix).unwrap_or(&redis_scheme);
         let is_socket = matches!(kind, "unix" | "+unix") && hosts.is_empty();
-        let mut port = SERVER_PORT;
+        let mut default_port = SERVER_PORT;
         let (topology, database) = match kind {
             "" | "+tls" => (Topology::Server, path.as_str()),
             _ if is_socket => (Topology::Server, ""),
             "-sentinel" | "+sentinel" => {
-                port = SENTINEL_PORT;
+                default_port = SENTINEL_PORT;
                 let (name, database) = path.split_once('/').unwrap_or((&path, ""));
                 if name.is_empty() {
                     return Err("missing Sentinel master name; expected \
                          `redis-sentinel://host:26379,host:26379/name`"
                         .into());
                 }
-                let user = first(query, "sentinel_user")?;
-                let login = Login::of(user, first(query, "sentinel_password")?);
+                let user = take_first(query, "sentinel_user")?;
+                let login = Login::of(user, take_first(query, "sentinel_password")?);
                 (Topology::Sentinel { name: name.to_owned(), login }, database)
             }
             "-cluster" | "+cluster" => (Topology::Cluster, path.as_str()),
@@ -163,15 +163,16 @@ impl Endpoint {
             }
         };
 
-        if first::<String>(query, "protocol")?.is_some_and(|name| !name.ends_with('3')) {
+        if take_first::<String>(query, "protocol")?.is_some_and(|name| !name.ends_with('3')) {
             tracing::warn!("ignoring the `protocol` URL parameter; RESP3 is always used");
         }
         let hosts = if is_socket {
             Ok(vec![Host::Unix(format!("/{path}").into())])
         } else {
-            hosts.split(',').map(|text| host(text, port)).collect()
+            hosts.split(',').map(|text| parse_host(text, default_port)).collect()
         };
-        let database = number(first::<String>(query, "db")?.as_deref().unwrap_or(database))?;
+        let database =
+            parse_database(take_first::<String>(query, "db")?.as_deref().unwrap_or(database))?;
         if topology == Topology::Cluster && database != 0 {
             return Err(UrlError::from(
                 "only database 0 is supported in a cluster; use `namespace` to separate \
@@ -185,8 +186,8 @@ impl Endpoint {
             hosts: hosts?,
             login,
             password_files: PasswordFiles {
-                server: first(query, "password_file")?,
-                sentinel: first(query, "sentinel_password_file")?,
+                server: take_first(query, "password_file")?,
+                sentinel: take_first(query, "sentinel_password_file")?,
             },
             database,
         })
@@ -198,10 +199,10 @@ impl Login {
     fn parse(text: &str, query: &mut Query) -> UrlResult<Self> {
         let (user, password) = match text.split_once(':') {
             Some((user, password)) => (user, Some(decoded(password)?)),
-            None => (text, first(query, "pass")?),
+            None => (text, take_first(query, "pass")?),
         };
         let user = Some(decoded(user)?).filter(|user| !user.is_empty());
-        Ok(Self::of(user.or(first(query, "user")?), password))
+        Ok(Self::of(user.or(take_first(query, "user")?), password))
     }
 
     /// Defaults the password to an empty string if there is a username. Otherwise the client would
@@ -219,7 +220,7 @@ pub(crate) fn check_names(query: &mut Query) -> UrlResult {
 }
 
 /// Takes a parameter. Unlike elsewhere, the first value applies if it is repeated.
-fn first<T: FromParameter>(query: &mut Query, name: &'static str) -> UrlResult<Option<T>> {
+fn take_first<T: FromParameter>(query: &mut Query, name: &'static str) -> UrlResult<Option<T>> {
     query.take_all(&[name])?.first().map(T::parse).transpose()
 }
 
@@ -230,7 +231,8 @@ fn take_tls(
 ) -> UrlResult<Option<TlsSettings>> {
     let is_strict = query.take("tls_strict")?.unwrap_or(false);
     let ignore = |problem, fix| reject_or_warn(is_strict, problem, fix).map_err(UrlError::Other);
-    if is_socket && std::mem::take(&mut uses_tls) {
+    if is_socket && uses_tls {
+        uses_tls = false;
         ignore("`rediss` is ignored on a Unix socket", "use `redis+unix`")?;
     }
     for switch in query.take_all(SWITCHES)? {
@@ -250,11 +252,12 @@ fn take_tls(
     let mode = modes.first().copied().unwrap_or(VerifyFull);
     if has_foreign_mode && modes.iter().any(|other| *other != mode) {
         return Err("the TLS parameters contradict each other; keep only `tls_verify`".into());
-    } else if modes.iter().any(|other| *other > mode) {
+    }
+    if modes.iter().any(|other| *other > mode) {
         ignore("a second `tls_verify` is ignored", "keep only one")?;
     }
 
-    let files = [first(query, "ca")?, first(query, "cert")?, first(query, "key")?];
+    let files = [take_first(query, "ca")?, take_first(query, "cert")?, take_first(query, "key")?];
     let settings = TlsSettings::from_files(mode, files, is_strict)
         .ok_or("`cert` and `key` must be set together")?;
     if uses_tls && is_socket {
@@ -264,7 +267,8 @@ fn take_tls(
     if uses_tls && mode == VerifyCa && settings.roots.is_none() {
         return Err("`tls_verify=ca` requires `ca=` with the path to your CA certificate".into());
     }
-    if !uses_tls && (has_foreign_mode || settings != TlsSettings::default()) {
+    let has_tls_parameters = has_foreign_mode || settings != TlsSettings::default();
+    if !uses_tls && has_tls_parameters {
         return Err(UrlError::from(
             "`ca`, `cert`, `key` and `tls_verify` require TLS; use `rediss` instead of `redis`, or \
              remove them",
@@ -277,12 +281,12 @@ fn take_tls(
 /// part could then leak through error messages or DNS queries.
 pub(crate) fn check_delimiters(url: &str) -> Result<(), ConnectError> {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    let (place, _) = rest.split_once('?').unwrap_or((rest, ""));
-    let is_connection_string = has_password_option(place);
+    let (before_query, _) = rest.split_once('?').unwrap_or((rest, ""));
+    let is_connection_string = has_password_option(before_query);
     if has_stray_question_mark(url) && !is_connection_string {
         return Err(ConnectError::bad_url("in a password, encode `?` as `%3F` and `%` as `%25`"));
     }
-    let (_, hosts) = place.rsplit_once('@').unwrap_or(("", place));
+    let (_, hosts) = before_query.rsplit_once('@').unwrap_or(("", before_query));
     let (hosts, _) = hosts.split_once('/').unwrap_or((hosts, ""));
     // Text that cannot be decoded is rejected later.
     let hosts = percent_decoded(hosts).unwrap_or_default();
@@ -307,7 +311,7 @@ fn is_allowed_in_hosts(character: char) -> bool {
     !character.is_ascii() || character.is_ascii_alphanumeric() || "-._:,[]%".contains(character)
 }
 
-fn number(text: &str) -> UrlResult<i64> {
+fn parse_database(text: &str) -> UrlResult<i64> {
     if text.is_empty() {
         return Ok(0);
     }
@@ -317,18 +321,19 @@ fn number(text: &str) -> UrlResult<i64> {
 }
 
 /// Parses `host`, `host:port`, `[v6]` or `[v6]:port`.
-fn host(text: &str, port: u16) -> UrlResult<Host> {
-    let (name, given) = match text.strip_prefix('[').and_then(|text| text.split_once(']')) {
+fn parse_host(text: &str, default_port: u16) -> UrlResult<Host> {
+    let (name, port) = match text.strip_prefix('[').and_then(|text| text.split_once(']')) {
         Some((name, "")) => (name, None),
-        Some((name, rest)) => (name, rest.strip_prefix(':').or(Some(""))),
+        // Anything but `:port` after the bracket is rejected as an invalid port.
+        Some((name, rest)) => (name, Some(rest.strip_prefix(':').unwrap_or_default())),
         None => match text.split_once(':') {
             Some((name, port)) => (name, Some(port)),
             None => (text, None),
         },
     };
-    let port = match given {
-        None => port,
-        Some(given) => given.parse().map_err(|_| "invalid port number")?,
+    let port = match port {
+        None => default_port,
+        Some(port) => port.parse().map_err(|_| "invalid port number")?,
     };
     if name.is_empty() {
         return Err("missing host".into());

@@ -294,13 +294,13 @@ fn login_advice(cause: &BoxError) -> &'static str {
 }
 
 /// Combines the errors from several hosts. If none of them is transient, returns the first error.
-/// Otherwise, joins their messages and passes the result to `all`. A [`LoginRefused`] cause is
+/// Otherwise, joins their messages and passes the result to `wrap`. A [`LoginRefused`] cause is
 /// preserved.
 pub(crate) fn combined_error(
     errors: Vec<ConnectError>,
-    all: impl FnOnce(BoxError) -> ConnectError,
+    wrap: impl FnOnce(BoxError) -> ConnectError,
 ) -> ConnectError {
-    combine(errors, |error| with_causes(error), all)
+    combine(errors, |error| with_causes(error), wrap)
 }
 
 /// Like [`combined_error`], for a cluster with these `seeds`. The result already says that the connection
@@ -317,16 +317,16 @@ pub(crate) fn unreachable_cluster(seeds: &str, errors: Vec<ConnectError>) -> Con
 fn combine(
     mut errors: Vec<ConnectError>,
     describe: impl Fn(&ConnectError) -> String,
-    all: impl FnOnce(BoxError) -> ConnectError,
+    wrap: impl FnOnce(BoxError) -> ConnectError,
 ) -> ConnectError {
     if !errors.iter().any(ConnectError::is_transient) && !errors.is_empty() {
         return errors.swap_remove(0);
     }
     let texts: Vec<String> = errors.iter().map(describe).collect();
     if errors.iter().any(|error| LoginRefused::find(error).is_some()) {
-        return all(LoginRefused::new(texts.join("; ")).into());
+        return wrap(LoginRefused::new(texts.join("; ")).into());
     }
-    all(texts.join("; ").into())
+    wrap(texts.join("; ").into())
 }
 
 #[cfg(test)]

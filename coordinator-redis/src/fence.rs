@@ -83,6 +83,7 @@ pub struct FencedWrites<'a> {
     keys: Vec<Bytes>,
     /// For each key: the command, the key type it requires, and the remaining arguments.
     commands: Vec<[Bytes; 3]>,
+    /// The number of arguments after the key in the longest command.
     longest: usize,
     /// The name of a command that was given no fields, which Redis would reject.
     without_fields: Option<&'static str>,
@@ -175,8 +176,8 @@ impl FencedWrites<'_> {
         fields: impl IntoIterator<Item = (F, V)>,
     ) -> Self {
         let fields: Vec<(F, V)> = fields.into_iter().collect();
-        let rest: Vec<&[u8]> = flat(&fields).collect();
-        self.command("HSET", "hash", key.as_ref(), &rest)
+        let args: Vec<&[u8]> = flatten_fields(&fields).collect();
+        self.command("HSET", "hash", key.as_ref(), &args)
     }
 
     /// Adds `XADD key * field value [field value …]` to the batch.
@@ -187,23 +188,24 @@ impl FencedWrites<'_> {
     ) -> Self {
         let fields: Vec<(F, V)> = fields.into_iter().collect();
         let id: &[u8] = b"*";
-        let rest: Vec<&[u8]> = std::iter::once(id).chain(flat(&fields)).collect();
-        self.command("XADD", "stream", key.as_ref(), &rest)
+        let args: Vec<&[u8]> = std::iter::once(id).chain(flatten_fields(&fields)).collect();
+        self.command("XADD", "stream", key.as_ref(), &args)
     }
 
     fn command(
         mut self,
         name: &'static str,
-        kind: &'static str,
+        key_type: &'static str,
         key: &[u8],
-        rest: &[&[u8]],
+        args: &[&[u8]],
     ) -> Self {
-        self.longest = self.longest.max(rest.len());
-        if rest.len() < 2 && name != "SET" {
+        self.longest = self.longest.max(args.len());
+        let has_field_and_value = args.len() >= 2;
+        if name != "SET" && !has_field_and_value {
             self.without_fields = Some(name);
         }
         self.keys.push(Bytes::copy_from_slice(key));
-        self.commands.push([name.into(), kind.into(), netstrings(rest)]);
+        self.commands.push([name.into(), key_type.into(), netstrings(args)]);
         self
     }
 
@@ -225,7 +227,7 @@ impl FencedWrites<'_> {
         }
         self.run(&lease)
             .await
-            .and_then(|reply| read(&lease, &reply))
+            .and_then(|reply| parse_reply(&lease, &reply))
             .map_err(|error| error.into_lock_error("apply writes fenced by", &lease.key))?
     }
 
@@ -272,7 +274,9 @@ impl FencedWrites<'_> {
     }
 }
 
-fn flat<F: AsRef<[u8]>, V: AsRef<[u8]>>(fields: &[(F, V)]) -> impl Iterator<Item = &[u8]> {
+fn flatten_fields<F: AsRef<[u8]>, V: AsRef<[u8]>>(
+    fields: &[(F, V)],
+) -> impl Iterator<Item = &[u8]> {
     fields.iter().flat_map(|(field, value)| [field.as_ref(), value.as_ref()])
 }
 
@@ -283,10 +287,13 @@ fn shard_of(key: &Key) -> Option<(&str, &str)> {
 }
 
 /// Parses the script's reply. The outer error means that the reply is malformed.
-fn read(lease: &Lease, reply: &Value) -> Result<Result<Vec<String>, FenceError>, StoreError> {
+fn parse_reply(
+    lease: &Lease,
+    reply: &Value,
+) -> Result<Result<Vec<String>, FenceError>, StoreError> {
     let key = lease.key.clone();
     let refusal = match Verdict::parse(reply)? {
-        (Verdict::Written, parts) => return ids(parts).map(Ok),
+        (Verdict::Written, parts) => return stream_ids(parts).map(Ok),
         (Verdict::StaleToken, parts) => {
             FenceError::Refused { key, token: lease.token, higher: part(parts, 0)?.token()? }
         }
@@ -301,7 +308,7 @@ fn read(lease: &Lease, reply: &Value) -> Result<Result<Vec<String>, FenceError>,
 }
 
 /// Extracts the new stream entry IDs. Commands other than `XADD` yield empty strings.
-fn ids(parts: &[Value]) -> Result<Vec<String>, StoreError> {
+fn stream_ids(parts: &[Value]) -> Result<Vec<String>, StoreError> {
     let results = part(parts, 0)?.texts()?;
     Ok(results.into_iter().filter(|id| !id.is_empty()).map(str::to_owned).collect())
 }

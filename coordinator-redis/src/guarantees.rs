@@ -68,10 +68,10 @@ impl Settings {
     /// Merges the settings of several servers. Where they differ, all values are kept.
     fn merge(mut self, other: Self) -> Self {
         for (name, value) in other.0 {
-            let known = self.0.entry(name).or_insert_with(|| value.clone());
-            if !known.split(SEPARATOR).any(|known| known == value) {
-                known.push_str(SEPARATOR);
-                known.push_str(&value);
+            let values = self.0.entry(name).or_insert_with(|| value.clone());
+            if !values.split(SEPARATOR).any(|listed| listed == value) {
+                values.push_str(SEPARATOR);
+                values.push_str(&value);
             }
         }
         self
@@ -94,11 +94,14 @@ impl Settings {
         }
         // Redis ignores `min-replicas-to-write` if the maximum lag is 0.
         let is_limited = !self.replica_lag().is_zero() && self.number("min-replicas-max-lag")? > 0;
-        let limits = [
-            is_limited.then(|| self.replica_lag()),
-            self.is_cluster().then(|| self.cluster_lag() * 3 / 2),
-        ];
-        Some(limits.into_iter().flatten().fold(UNLIMITED, Duration::min))
+        let mut window = UNLIMITED;
+        if is_limited {
+            window = window.min(self.replica_lag());
+        }
+        if self.is_cluster() {
+            window = window.min(self.cluster_lag() * 3 / 2);
+        }
+        Some(window)
     }
 
     /// Returns `cluster-node-timeout`, after which a node in a minority partition stops accepting
@@ -111,8 +114,8 @@ impl Settings {
     }
 
     fn version(&self) -> (u32, u32, u32) {
-        let found = self.get("redis_version").unwrap_or_default();
-        let mut parts = found.split('.').map(|part| part.parse().unwrap_or_default());
+        let version = self.get("redis_version").unwrap_or_default();
+        let mut parts = version.split('.').map(|part| part.parse().unwrap_or_default());
         let mut next = || parts.next().unwrap_or_default();
         (next(), next(), next())
     }
@@ -162,29 +165,31 @@ pub(crate) fn probe<'f>(
     config: &'f RedisConfig,
 ) -> Precompiled<'f, Result<Settings, ConnectError>> {
     Precompiled::new(async move {
-        let mut all = Settings::default();
+        let mut merged = Settings::default();
         for (host, settings) in read_each(client).await? {
             check(&settings, &host, config)?;
-            all = all.merge(settings);
+            merged = merged.merge(settings);
         }
-        if all.is_cluster() && !client.is_cluster() {
+        if merged.is_cluster() && !client.is_cluster() {
             return Err(ConnectError::cluster_node(client.address()));
         }
-        Ok(all)
+        Ok(merged)
     })
 }
 
 /// Reads the merged settings of all primaries.
 pub(crate) fn read(client: &StoreClient) -> Precompiled<'_, Result<Settings, ConnectError>> {
     Precompiled::new(async move {
-        let each = read_each(client).await?;
-        Ok(each.into_iter().fold(Settings::default(), |all, (_, settings)| all.merge(settings)))
+        let servers = read_each(client).await?;
+        Ok(servers
+            .into_iter()
+            .fold(Settings::default(), |merged, (_, settings)| merged.merge(settings)))
     })
 }
 
 /// Reads the settings of each primary.
 async fn read_each(client: &StoreClient) -> Result<Vec<(String, Settings)>, ConnectError> {
-    let words = [
+    let queries = [
         &["INFO", "server"][..],
         &["INFO", "replication"],
         &["INFO", "memory"],
@@ -193,28 +198,28 @@ async fn read_each(client: &StoreClient) -> Result<Vec<(String, Settings)>, Conn
         &["CONFIG", "GET", "cluster-node-timeout"],
         SPUBLISH_QUERY,
     ];
-    let commands = words.map(client::words);
+    let commands = queries.map(client::words);
     let replies = client
         .run_on_primaries(commands.into())
         .await
         .map_err(|error| unusable(&client.address(), error))?;
 
-    let mut each = Vec::with_capacity(replies.len());
+    let mut servers = Vec::with_capacity(replies.len());
     for ServerReply { host, results } in replies {
         let mut settings = Settings::default();
-        for (reply, words) in results.into_iter().zip(words) {
+        for (reply, query) in results.into_iter().zip(queries) {
             match reply {
-                Ok(reply) if words == SPUBLISH_QUERY => settings.add_spublish(&reply, &host),
-                Err(_) if words == SPUBLISH_QUERY => settings.add_spublish(&Value::Nil, &host),
+                Ok(reply) if query == SPUBLISH_QUERY => settings.add_spublish(&reply, &host),
+                Err(_) if query == SPUBLISH_QUERY => settings.add_spublish(&Value::Nil, &host),
                 Ok(reply) => settings.add(&reply),
                 // `CONFIG GET` may be denied or disabled. Treat those settings as unknown.
-                Err(_) if words.first() == Some(&"CONFIG") => {}
+                Err(_) if query.first() == Some(&"CONFIG") => {}
                 Err(error) => return Err(unusable(&host, error)),
             }
         }
-        each.push((host, settings.completed()));
+        servers.push((host, settings.completed()));
     }
-    Ok(each)
+    Ok(servers)
 }
 
 impl Settings {
@@ -292,11 +297,11 @@ pub(crate) fn refusal(
 
 /// Returns the guarantees provided by a server with these settings.
 pub(crate) fn of(settings: &Settings) -> Guarantees {
-    let mut found = Guarantees::unknown();
+    let mut guarantees = Guarantees::unknown();
     for guarantee in REPORTED {
-        found = report(found, guarantee, settings);
+        guarantees = report(guarantees, guarantee, settings);
     }
-    found.missing(
+    guarantees.missing(
         Guarantee::SeesDeadHolders,
         "leases expire by TTL only",
         "Redis cannot detect that a holder has died; use a short TTL for faster takeover",
@@ -304,9 +309,9 @@ pub(crate) fn of(settings: &Settings) -> Guarantees {
 }
 
 /// Logs the guarantees that were gained or lost.
-pub(crate) fn log_changes(before: &Guarantees, now: &Guarantees) {
+pub(crate) fn log_changes(before: &Guarantees, after: &Guarantees) {
     for guarantee in REPORTED {
-        let Some(finding) = now.report(guarantee) else {
+        let Some(finding) = after.report(guarantee) else {
             continue;
         };
         match (before.has(guarantee), finding.given) {

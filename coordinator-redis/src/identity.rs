@@ -29,7 +29,7 @@ use tokio::time::Instant;
 
 use crate::client::StoreClient;
 use crate::config::RedisConfig;
-use crate::reply::{DataVersion, ScriptReply};
+use crate::reply::{DataVersion, ScriptReply, flag};
 use crate::script::Script;
 use crate::store_error::OtherMaxTtl;
 
@@ -120,11 +120,11 @@ struct State {
     /// How long a deposed primary may accept writes.
     lag: Duration,
     /// What this process has seen, per identity key.
-    seen: BTreeMap<Bytes, Seen>,
+    identities: BTreeMap<Bytes, TrackedIdentity>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct TrackedIdentity {
     /// The highest data version so far.
     version: DataVersion,
     is_lossless: bool,
@@ -159,7 +159,7 @@ impl IdentityCheck {
                     MaxTtlStatus::Provisional
                 },
                 lag,
-                seen: BTreeMap::new(),
+                identities: BTreeMap::new(),
             }),
             events: Arc::default(),
         }
@@ -192,16 +192,16 @@ impl IdentityCheck {
     pub(crate) fn in_use(&self) -> Vec<IdentityInUse> {
         let state = self.state.lock();
         state
-            .seen
+            .identities
             .iter()
-            .filter_map(|(key, seen)| {
-                if seen.wrote_at?.elapsed() >= state.max_ttl {
+            .filter_map(|(key, identity)| {
+                if identity.wrote_at?.elapsed() >= state.max_ttl {
                     return None;
                 }
                 Some(IdentityInUse {
                     key: key.clone(),
-                    is_lossless: seen.is_lossless,
-                    checked_at: seen.checked_at?,
+                    is_lossless: identity.is_lossless,
+                    checked_at: identity.checked_at?,
                 })
             })
             .collect()
@@ -232,7 +232,7 @@ impl IdentityCheck {
                 state.adopt_max_ttl(reply.max_ttl, status);
                 // A dry run may report an identity that was never stored.
                 if self.role != Role::Reader {
-                    self.record(&mut state.seen, key, reply);
+                    self.record(&mut state.identities, key, reply);
                 }
             }
             // A tool follows the namespace, so its next request can succeed.
@@ -246,21 +246,28 @@ impl IdentityCheck {
         reply
     }
 
-    fn record(&self, all: &mut BTreeMap<Bytes, Seen>, key: Bytes, reply: &ScriptReply) {
-        if all.len() >= MAX_TRACKED && !all.contains_key(&key) {
-            all.pop_first();
+    fn record(
+        &self,
+        identities: &mut BTreeMap<Bytes, TrackedIdentity>,
+        key: Bytes,
+        reply: &ScriptReply,
+    ) {
+        if identities.len() >= MAX_TRACKED && !identities.contains_key(&key) {
+            identities.pop_first();
         }
-        let seen = all.entry(key).or_default();
+        let identity = identities.entry(key).or_default();
         let now = Instant::now();
-        if seen.checked_at.replace(now).is_some() && reply.version.birth > seen.version.birth {
+        let was_checked = identity.checked_at.is_some();
+        identity.checked_at = Some(now);
+        if was_checked && reply.version.birth > identity.version.birth {
             self.events.replaced.notify_one();
         }
-        if reply.version >= seen.version {
-            seen.version = reply.version;
-            seen.is_lossless = reply.is_lossless;
+        if reply.version >= identity.version {
+            identity.version = reply.version;
+            identity.is_lossless = reply.is_lossless;
         }
         if reply.has_written {
-            seen.wrote_at = Some(now);
+            identity.wrote_at = Some(now);
             if reply.is_lossless {
                 self.events.lossless_write.notify_one();
             }
@@ -269,17 +276,17 @@ impl IdentityCheck {
 
     /// Builds the trailing arguments that `identity.check` expects.
     pub(crate) fn args(&self, key: &Bytes, status: MaxTtlStatus) -> [Bytes; 9] {
-        let flag = |is_set| Bytes::from_static(if is_set { b"1" } else { b"0" });
         let state = self.state.lock();
-        let seen = state.seen.get(key).map(|seen| seen.version).unwrap_or_default();
+        let version =
+            state.identities.get(key).map(|identity| identity.version).unwrap_or_default();
         [
             state.max_ttl.as_millis().to_string().into(),
             state.lag.as_millis().to_string().into(),
             flag(self.trusts_empty_store),
             state.store.clone().into(),
             status.as_str().into(),
-            seen.birth.to_string().into(),
-            seen.writes.to_string().into(),
+            version.birth.to_string().into(),
+            version.writes.to_string().into(),
             state.configured_max_ttl.as_millis().to_string().into(),
             self.role.as_str().into(),
         ]

@@ -72,18 +72,22 @@ struct DueChecks {
 
 impl Monitor {
     fn due(&mut self, connections: &Connections) -> DueChecks {
-        let identity = &connections.identity_check;
+        let identity_check = &connections.identity_check;
         let mut keys = Vec::new();
-        let mut is_polling = identity.max_ttl() < identity.configured_max_ttl();
+        let mut is_polling = identity_check.max_ttl() < identity_check.configured_max_ttl();
         if is_polling && self.polled_for_raise_at.elapsed() >= RAISE_INTERVAL {
             self.polled_for_raise_at = Instant::now();
             keys.push(connections.names.own_tag().identity());
         }
-        for used in identity.in_use() {
-            let is_stale = Some(used.checked_at) < self.reconnected_at;
-            is_polling |= is_stale || used.is_lossless;
-            if is_stale || (used.is_lossless && used.checked_at.elapsed() >= LOSSLESS_INTERVAL) {
-                keys.push(used.key);
+        for identity in identity_check.in_use() {
+            let is_stale = self
+                .reconnected_at
+                .is_some_and(|reconnected_at| identity.checked_at < reconnected_at);
+            is_polling |= is_stale || identity.is_lossless;
+            let is_poll_due =
+                || identity.is_lossless && identity.checked_at.elapsed() >= LOSSLESS_INTERVAL;
+            if is_stale || is_poll_due() {
+                keys.push(identity.key);
             }
         }
         DueChecks { keys, is_polling }

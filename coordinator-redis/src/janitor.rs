@@ -23,7 +23,7 @@ use crate::connections::Connections;
 use crate::leases;
 use crate::members::member_keys;
 use crate::names::Tag;
-use crate::reply::part;
+use crate::reply::{flag, part};
 use crate::script::{Script, script};
 use crate::verdict::Verdict;
 
@@ -77,18 +77,19 @@ pub(crate) async fn run(connections: Weak<Connections>, interval: Duration) {
 
 /// Cleans all tags that were not cleaned within the interval.
 async fn clean_due_tags(connections: &Connections, interval: Duration) -> Result<(), StoreError> {
-    let own = connections.names.own_tag();
+    let own_tag = connections.names.own_tag();
     let keys = [connections.names.tags_key()];
     loop {
         let args = vec![interval.as_millis().to_string().into()];
-        let reply = connections.run(&CLAIM_DUE_TAGS, &own, &keys, args).await?;
-        let due = reply.list()?;
-        if due.is_empty() {
+        let reply = connections.run(&CLAIM_DUE_TAGS, &own_tag, &keys, args).await?;
+        let due_tags = reply.list()?;
+        if due_tags.is_empty() {
             return Ok(());
         }
-        for tag in due {
+        for tag in due_tags {
             let tag = Tag::parse(tag.text()?);
-            if clean(connections, &tag).await? {
+            let is_empty = clean(connections, &tag).await?;
+            if is_empty {
                 connections.forget_tag(&tag).await?;
             }
         }
@@ -109,10 +110,12 @@ async fn clean(connections: &Connections, tag: &Tag) -> Result<bool, StoreError>
 
     let must_be_gone: Vec<Bytes> = keys.into_iter().chain([leases::index_key(tag)]).collect();
     // Never delete the namespace's identity, which holds the store name.
-    let is_own = connections.has_identity_per_tag() && *tag != connections.names.own_tag();
-    let args = vec![if is_own { "1" } else { "0" }.into()];
+    let may_delete_identity =
+        connections.has_identity_per_tag() && *tag != connections.names.own_tag();
+    let args = vec![flag(may_delete_identity)];
     let reply = connections.run(&TAG_SWEEP, tag, &must_be_gone, args).await?;
-    Ok(Verdict::parse(&reply)?.0 == Verdict::Deleted)
+    let (verdict, _) = Verdict::parse(&reply)?;
+    Ok(verdict == Verdict::Deleted)
 }
 
 async fn clean_keyspace(
@@ -120,8 +123,8 @@ async fn clean_keyspace(
     tag: &Tag,
     keyspace: &str,
 ) -> Result<(), StoreError> {
-    let own = [assignment_key(tag, keyspace), checkpoints_key(tag, keyspace)];
-    let keys: Vec<Bytes> = member_keys(tag).into_iter().chain(own).collect();
+    let keyspace_keys = [assignment_key(tag, keyspace), checkpoints_key(tag, keyspace)];
+    let keys: Vec<Bytes> = member_keys(tag).into_iter().chain(keyspace_keys).collect();
     let args = vec![keyspace.to_owned().into()];
     connections.run(&ASSIGNMENT_SWEEP, tag, &keys, args).await?;
     Ok(())

@@ -44,7 +44,7 @@ const SWEEP_BATCH: u64 = 100;
 struct LeaseKeys {
     tag: Tag,
     lease: Bytes,
-    line: Bytes,
+    queue: Bytes,
     waiters: Bytes,
     index: Bytes,
 }
@@ -57,7 +57,7 @@ impl LeaseKeys {
     fn in_tag(tag: Tag, key: &Key) -> Self {
         Self {
             lease: lease_key(&tag, key),
-            line: tag.key("line", key.as_str()),
+            queue: tag.key("line", key.as_str()),
             waiters: tag.key("waiters", key.as_str()),
             index: index_key(&tag),
             tag,
@@ -66,11 +66,11 @@ impl LeaseKeys {
 
     /// Returns all the keys, in the order the scripts expect.
     fn all(&self) -> [Bytes; 4] {
-        [self.lease.clone(), self.line.clone(), self.waiters.clone(), self.index.clone()]
+        [self.lease.clone(), self.queue.clone(), self.waiters.clone(), self.index.clone()]
     }
 
     fn without_index(&self) -> Vec<Bytes> {
-        vec![self.lease.clone(), self.line.clone(), self.waiters.clone()]
+        vec![self.lease.clone(), self.queue.clone(), self.waiters.clone()]
     }
 
     async fn run(
@@ -95,10 +95,12 @@ pub(crate) fn index_key(tag: &Tag) -> Bytes {
 
 /// Deletes a tag's unused leases (K3).
 pub(crate) async fn sweep(connections: &Connections, tag: &Tag) -> Result<(), StoreError> {
+    // The keys that don't exist make a cluster reject the script during a slot migration.
     let no_lease = LeaseKeys::in_tag(tag.clone(), &"".into());
     loop {
         let args = vec![SWEEP_BATCH.to_string().into()];
-        if no_lease.run(connections, &SWEEP, args).await?.number()? < SWEEP_BATCH {
+        let checked_count = no_lease.run(connections, &SWEEP, args).await?.number()?;
+        if checked_count < SWEEP_BATCH {
             return Ok(());
         }
     }
@@ -151,7 +153,7 @@ impl Requests {
             biased;
             _ = queued.changed() => Ok(None),
             reply = self.refreshes.run(refresh, deadline) => match reply {
-                Some(Ok(reply)) => refreshed(&reply).map(Some),
+                Some(Ok(reply)) => parse_refresh(&reply).map(Some),
                 Some(Err(_)) | None => Ok(None),
             },
         }
@@ -188,7 +190,7 @@ impl LeaseRequests for Requests {
         let reply = lease_keys.run(&self.connections, &ACQUIRE, args).await?;
         match Verdict::parse(&reply)? {
             (Verdict::Granted, parts) => Ok(Acquisition::Granted(part(parts, 0)?.token()?)),
-            (Verdict::Held | Verdict::Kept, parts) => Ok(Acquisition::HeldBy(holder(parts)?)),
+            (Verdict::Held | Verdict::Kept, parts) => Ok(Acquisition::HeldBy(parse_holder(parts)?)),
             (Verdict::AlreadyReleased, _) => Err(StoreError::rejected(Refusal::ClaimReleased)),
             (Verdict::Quarantined, parts) => Err(quarantined(parts)),
             (Verdict::NumbersExhausted, _) => Err(StoreError::rejected(Refusal::NumbersExhausted)),
@@ -252,7 +254,7 @@ impl LeaseRequests for Requests {
         let lease_keys = LeaseKeys::of(&self.connections, key);
         let reply = lease_keys.run(&self.connections, &HOLDER, vec![]).await?;
         match Verdict::parse(&reply)? {
-            (Verdict::Held, parts) => holder(parts).map(Some),
+            (Verdict::Held, parts) => parse_holder(parts).map(Some),
             (Verdict::Kept | Verdict::Free, _) => Ok(None),
             (other, _) => Err(other.unexpected()),
         }
@@ -267,7 +269,7 @@ impl LeaseRequests for Requests {
         for held in reply.list()? {
             let text = held.text()?;
             let (index, holder) =
-                packed_holder(text).ok_or_else(|| StoreError::unreadable(text))?;
+                parse_packed_holder(text).ok_or_else(|| StoreError::unreadable(text))?;
             if let Some(slot) = holders.get_mut(index) {
                 *slot = Some(holder);
             }
@@ -330,9 +332,9 @@ impl LeaseRequests for Requests {
         let tag = self.connections.names.tag(&group_of(prefix));
         let args = [prefix.to_string().into(), lease_key(&tag, &"".into())];
         let mut holders = BTreeMap::new();
-        for row in scan(&self.connections, &LIST, (&tag, index_key(&tag)), &args).await? {
+        for row in scan(&self.connections, &LIST, &tag, index_key(&tag), &args).await? {
             let (key, parts) = split_head(&row)?;
-            holders.insert(key.into(), holder(parts)?);
+            holders.insert(key.into(), parse_holder(parts)?);
         }
         Ok(Some(holders))
     }
@@ -351,14 +353,14 @@ fn grant_args(claim: &Claim, tag: &Tag) -> Vec<Bytes> {
 }
 
 /// Parses one waiter's reply from `lease_refresh.lua`.
-fn refreshed(reply: &Value) -> Result<Holder, StoreError> {
+fn parse_refresh(reply: &Value) -> Result<Holder, StoreError> {
     match Verdict::parse(reply)? {
-        (Verdict::Held, parts) => holder(parts),
+        (Verdict::Held, parts) => parse_holder(parts),
         (other, _) => Err(other.unexpected()),
     }
 }
 
-fn holder(parts: &[Value]) -> Result<Holder, StoreError> {
+fn parse_holder(parts: &[Value]) -> Result<Holder, StoreError> {
     let token = part(parts, 0)?.token()?;
     let owner = MemberId::from(part(parts, 1)?.text()?);
     let instance = part(parts, 2)?.instance()?;
@@ -366,7 +368,7 @@ fn holder(parts: &[Value]) -> Result<Holder, StoreError> {
 }
 
 /// Parses one entry of the reply from `lease_holders.lua`.
-fn packed_holder(text: &str) -> Option<(usize, Holder)> {
+fn parse_packed_holder(text: &str) -> Option<(usize, Holder)> {
     let mut fields = text.splitn(5, ' ');
     let index = fields.next()?.parse().ok()?;
     let token = FencingToken::new(fields.next()?.parse().ok()?);

@@ -12,7 +12,7 @@ use coordinator_core::{
 
 use crate::names::Tag;
 use crate::notifier::NotificationTopic;
-use crate::reply::{Value, hex, microseconds, or_empty, part};
+use crate::reply::{Value, flag, hex, microseconds, or_empty, part};
 use crate::requests::Requests;
 use crate::script::{Script, script};
 use crate::verdict::{Verdict, quarantined};
@@ -63,13 +63,13 @@ impl Requests {
         since: Option<KnownSince>,
         update: &Value,
     ) -> Result<Snapshot, StoreError> {
-        let known = &self.connections.known_members;
-        if let Some(snapshot) = known.learn(group, since.as_ref(), encoding::parse_update(update)?)
+        let cache = &self.connections.known_members;
+        if let Some(snapshot) = cache.learn(group, since.as_ref(), encoding::parse_update(update)?)
         {
             return Ok(snapshot);
         }
-        let reply = self.run_on_members(&SNAPSHOT, group, known_args(None).into()).await?;
-        Ok(known.learn(group, None, encoding::parse_update(&reply)?).unwrap_or_default())
+        let reply = self.run_on_members(&SNAPSHOT, group, cache_args(None).into()).await?;
+        Ok(cache.learn(group, None, encoding::parse_update(&reply)?).unwrap_or_default())
     }
 
     fn incarnation_args(
@@ -104,7 +104,7 @@ impl MemberRequests for Requests {
             or_empty(join.floor).into(),
             encoding::encode_profile(&join.profile),
         ];
-        args.extend(known_args(since.as_ref()));
+        args.extend(cache_args(since.as_ref()));
         let reply = self.run_on_members(&JOIN, &join.group, args).await?;
         match Verdict::parse(&reply)? {
             (Verdict::Joined, parts) => Ok(Joined::Member {
@@ -144,7 +144,7 @@ impl MemberRequests for Requests {
             profile.unwrap_or_default(),
             encoding::encode_report(&beat.report),
         ];
-        args.extend(known_args(since.as_ref()));
+        args.extend(cache_args(since.as_ref()));
 
         // Avoid `run_on_members`, which passes keys that may not exist. See `live_keys`.
         let keys = live_keys(&tag);
@@ -199,7 +199,7 @@ impl MemberRequests for Requests {
 
     async fn snapshot(&self, group: &Group) -> Result<Snapshot, StoreError> {
         let since = self.connections.known_members.since(group);
-        let args = known_args(since.as_ref()).into();
+        let args = cache_args(since.as_ref()).into();
         let update = self.run_on_members(&SNAPSHOT, group, args).await?;
         self.apply_update(group, since, &update).await
     }
@@ -216,7 +216,7 @@ impl MemberRequests for Requests {
 }
 
 /// Encodes the cached store identity and group versions as script arguments.
-pub(crate) fn known_args(since: Option<&KnownSince>) -> [Bytes; 3] {
+pub(crate) fn cache_args(since: Option<&KnownSince>) -> [Bytes; 3] {
     let versions = since.map_or_else(Versions::default, |(_, versions)| *versions);
     [
         since.map_or_else(Bytes::new, |(identity, _)| text(identity.as_str())),
@@ -227,8 +227,4 @@ pub(crate) fn known_args(since: Option<&KnownSince>) -> [Bytes; 3] {
 
 fn text(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
-}
-
-fn flag(flag: bool) -> Bytes {
-    Bytes::from_static(if flag { b"1" } else { b"0" })
 }

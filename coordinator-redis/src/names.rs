@@ -21,10 +21,10 @@ impl Names {
     /// Fails unless the namespace is 1 to 64 characters long and contains only ASCII letters,
     /// digits, `-`, `_` and `.`.
     pub(crate) fn new(namespace: &str) -> Result<Self, ConnectError> {
-        let letters = namespace
+        let has_valid_characters = namespace
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
-        if letters && (1..=MAX_NAMESPACE_BYTES).contains(&namespace.len()) {
+        if has_valid_characters && (1..=MAX_NAMESPACE_BYTES).contains(&namespace.len()) {
             return Ok(Self { namespace: namespace.into() });
         }
         let wanted =
@@ -99,11 +99,11 @@ impl Names {
 /// Returns a `SCAN` pattern that matches the keys that start with `prefix`.
 pub(crate) fn prefix_pattern(prefix: &str) -> String {
     let mut pattern = String::new();
-    for letter in prefix.chars() {
-        if matches!(letter, '*' | '?' | '[' | ']' | '\\') {
+    for character in prefix.chars() {
+        if matches!(character, '*' | '?' | '[' | ']' | '\\') {
             pattern.push('\\');
         }
-        pattern.push(letter);
+        pattern.push(character);
     }
     pattern + "*"
 }
@@ -143,9 +143,13 @@ impl Tag {
 /// Returns the channel for the watchers of one kind of lease, such as elections (D6). A channel per
 /// lease would slow down reconnects, because each subscription takes a round trip.
 pub(crate) fn lease_channel(group_channel: &[u8], key: &[u8]) -> Bytes {
+    // A scoped key has the form `group/kind/name`.
     let mut parts = key.splitn(3, |byte| *byte == b'/');
-    let kind = parts.nth(1).filter(|_| parts.next().is_some());
-    [group_channel, b":leases:", kind.unwrap_or_default()].concat().into()
+    let kind = match (parts.next(), parts.next(), parts.next()) {
+        (Some(_group), Some(kind), Some(_name)) => kind,
+        _ => &[],
+    };
+    [group_channel, b":leases:", kind].concat().into()
 }
 
 /// Returns the channel whose subscribers use [`lease_channel`]. Nothing is published on it.

@@ -161,16 +161,20 @@ impl Notifier {
         topic: NotificationTopic,
         lease_channel: Option<Bytes>,
     ) -> Result<NotificationWaiter, StoreError> {
-        let main = topic.channel.clone();
-        let others = [topic.watching_channel(), lease_channel];
-        let (waiter, main, others) = {
+        let required_channel = topic.channel.clone();
+        let optional_channels = [topic.watching_channel(), lease_channel];
+        let (waiter, required, optional) = {
             let mut state = self.state.lock();
             let waiter = state.waiters.add(topic);
             let mut subscribe = |channel| self.subscribe(&mut state, channel);
-            (waiter, subscribe(main), others.map(|channel| channel.map(&mut subscribe)))
+            (
+                waiter,
+                subscribe(required_channel),
+                optional_channels.map(|channel| channel.map(&mut subscribe)),
+            )
         };
-        main.await?;
-        for confirmation in others.into_iter().flatten() {
+        required.await?;
+        for confirmation in optional.into_iter().flatten() {
             // If the ACL only allows the group's channel, we count as an older version.
             if let Err(error) = confirmation.await
                 && error.kind() != ErrorKind::Rejected
@@ -183,10 +187,10 @@ impl Notifier {
 
     /// Subscribes to a channel, reusing an active or pending subscription.
     fn subscribe(&self, state: &mut NotifierState, channel: Bytes) -> Confirmation {
-        if let Some(known) = state.channels.get(&channel)
-            && !has_failed(known)
+        if let Some(confirmation) = state.channels.get(&channel)
+            && !has_failed(confirmation)
         {
-            return known.clone();
+            return confirmation.clone();
         }
         let confirmation = self.control.subscribe(channel.clone());
         state.channels.insert(channel, confirmation.clone());

@@ -41,14 +41,14 @@ fn longest_unsafe_ttl(window: Duration) -> Duration {
 
 fn remedy(ttl: Duration) -> String {
     let limit = |lag| longest_unsafe_ttl(Duration::from_secs(lag) + LAG_GRANULARITY);
-    let set = |lag| {
+    let advice = |lag| {
         format!(
             "set `min-replicas-to-write 1` and `min-replicas-max-lag {lag}` (requires Redis 6.2.7 or later)"
         )
     };
     match (1..ttl.as_secs()).rfind(|lag| limit(*lag) < ttl) {
-        Some(lag) => set(lag),
-        None => format!("use a TTL above {:?}, and {}", limit(1), set(1)),
+        Some(lag) => advice(lag),
+        None => format!("use a TTL above {:?}, and {}", limit(1), advice(1)),
     }
 }
 

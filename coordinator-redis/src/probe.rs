@@ -13,7 +13,7 @@ use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
 use crate::guarantees::{self, Settings};
 use crate::identity::{IdentityCheck, MaxTtlStatus};
-use crate::members::{encoding, known_args, member_keys};
+use crate::members::{cache_args, encoding, member_keys};
 use crate::names::{Names, Tag};
 use crate::script::{Script, script};
 use crate::server_info::{self, ServerInfo};
@@ -83,11 +83,11 @@ impl Probe {
             .map(PubSubMode::name)
             .unwrap_or_default();
         let args = vec![mode.into(), "1".into(), tag.channel(), own_channel.clone()];
-        let mut info = self.open(&tag, args).await?;
+        let mut info = self.server_info(&tag, args).await?;
         pubsub_mode::check(info.pubsub_mode, &self.settings, &self.config)?;
         connections::listen(&self.client, &self.names, &own_channel).await?;
         if self.settings.is_cluster() {
-            info = self.open(&self.names.tag(group.as_str()), vec![Bytes::new(); 2]).await?;
+            info = self.server_info(&self.names.tag(group.as_str()), vec![Bytes::new(); 2]).await?;
         }
         Ok(info.quarantine)
     }
@@ -120,7 +120,7 @@ impl Probe {
         let keys = [vec![tag.identity()], member_keys(&tag)].concat();
         let update = self
             .client
-            .eval(&SNAPSHOT, keys, known_args(None).into())
+            .eval(&SNAPSHOT, keys, cache_args(None).into())
             .await
             .and_then(|reply| encoding::parse_update(&reply.value))
             .map_err(|error| self.unusable(error))?;
@@ -146,7 +146,7 @@ impl Probe {
         Ok(all)
     }
 
-    fn open<'f>(
+    fn server_info<'f>(
         &'f self,
         tag: &'f Tag,
         mut args: Vec<Bytes>,

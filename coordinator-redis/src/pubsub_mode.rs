@@ -48,12 +48,12 @@ pub(crate) fn parse(text: &str) -> Result<PubSubMode, StoreError> {
 
 /// Checks that this process and all primaries support the namespace's mode.
 pub(crate) fn check(
-    decided: PubSubMode,
+    stored: PubSubMode,
     settings: &Settings,
     config: &RedisConfig,
 ) -> Result<(), ConnectError> {
     let namespace = config.namespace.clone();
-    match (decided, settings.without_spublish()) {
+    match (stored, settings.without_spublish()) {
         (PubSubMode::Sharded, Some(host)) => {
             Err(ConnectError::NoShardedChannels { namespace, host: host.to_owned() })
         }
@@ -70,18 +70,18 @@ pub(crate) fn is_settled(age: Duration) -> bool {
 }
 
 /// Switches to the namespace's mode, overriding this process's preference.
-pub(crate) fn adopt(mode: &watch::Sender<PubSubMode>, decided: PubSubMode) {
+pub(crate) fn adopt(mode: &watch::Sender<PubSubMode>, stored: PubSubMode) {
     mode.send_if_modified(|current| {
-        let is_other = *current != decided;
-        if is_other {
+        let has_changed = *current != stored;
+        if has_changed {
             tracing::warn!(
                 before = current.name(),
-                now = decided.name(),
+                now = stored.name(),
                 "the namespace's pub/sub mode changed; messages may have been missed"
             );
         }
-        *current = decided;
-        is_other
+        *current = stored;
+        has_changed
     });
 }
 

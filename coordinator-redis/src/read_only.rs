@@ -1,36 +1,31 @@
 //! Starts a backend that writes nothing, for the commands that inspect a fleet.
 
-use crate::client::{PubSubMode, StoreClient};
-use crate::config::RedisConfig;
+use crate::client::StoreClient;
 use crate::error::ConnectError;
 use crate::guarantees::Settings;
-use crate::identity::IdentityCheck;
-use crate::names::Names;
 use crate::script::EvalCommand;
-use crate::server_info::{self, ServerInfo};
+use crate::server_info::{self, ServerInfo, ServerInfoQuery};
 use crate::store_error::OtherMaxTtl;
 
 /// Returns a read-only version of `client`, and what it found in the namespace. Unlike a normal
 /// start, this doesn't require the permissions that a fleet needs.
 pub(crate) async fn handshake(
     client: &StoreClient,
-    (names, config): (&Names, &RedisConfig),
-    identity: &IdentityCheck,
-    mode: Option<PubSubMode>,
+    query: &ServerInfoQuery<'_>,
 ) -> Result<(StoreClient, ServerInfo), ConnectError> {
-    let query = async |command| {
+    let run_with = async |command| {
         let client = client.read_only(command);
-        let info = server_info::query(&client, (names, config), identity, mode, &[]).await;
+        let info = query.run(&client, &[]).await;
         (client, info)
     };
-    let (client, info) = match query(EvalCommand::EvalReadOnly).await {
+    let (client, info) = match run_with(EvalCommand::EvalReadOnly).await {
         // The server may be too old for `EVAL_RO`, or the user may only be allowed to run `EVAL`.
         (_, Err(error)) if error.cause_as::<OtherMaxTtl>().is_none() => {
-            query(EvalCommand::Eval).await
+            run_with(EvalCommand::Eval).await
         }
         reply => reply,
     };
-    let info = server_info::check(info, &client, config)?;
+    let info = server_info::check(info, &client, query.config)?;
     Ok((client, info))
 }
 

@@ -32,7 +32,8 @@ impl Value {
 
     /// Returns the key/value pairs of a flattened map.
     pub(crate) fn pairs(&self) -> Result<&[[Value; 2]], StoreError> {
-        Ok(self.list()?.as_chunks().0)
+        let (pairs, _) = self.list()?.as_chunks();
+        Ok(pairs)
     }
 
     pub(crate) fn texts(&self) -> Result<Vec<&str>, StoreError> {
@@ -103,7 +104,7 @@ pub(crate) struct ScriptReply {
     pub(crate) value: Value,
     /// Zero if the script doesn't check the store identity.
     pub(crate) version: DataVersion,
-    /// The namespace's maximum TTL; likewise.
+    /// The namespace's maximum TTL, or zero if the script doesn't check the store identity.
     pub(crate) max_ttl: Duration,
     /// Whether the store is promised to be lossless (I10).
     pub(crate) is_lossless: bool,
@@ -166,6 +167,11 @@ pub(crate) fn hex(instance: Instance) -> String {
 /// Formats a duration as whole microseconds, rounding up.
 pub(crate) fn microseconds(duration: Duration) -> String {
     duration.as_nanos().div_ceil(1_000).to_string()
+}
+
+/// Formats a boolean as `1` or `0`.
+pub(crate) fn flag(is_set: bool) -> Bytes {
+    Bytes::from_static(if is_set { b"1" } else { b"0" })
 }
 
 /// Formats an optional number, using an empty string for `None`.

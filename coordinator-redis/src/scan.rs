@@ -16,7 +16,8 @@ use crate::script::Script;
 pub(crate) async fn scan(
     connections: &Connections,
     script: &'static Script,
-    (tag, key): (&Tag, Bytes),
+    tag: &Tag,
+    key: Bytes,
     args: &[Bytes],
 ) -> Result<Vec<Value>, StoreError> {
     let keys = [key];

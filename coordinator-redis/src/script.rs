@@ -205,17 +205,18 @@ impl Script {
 
 /// Returns the libraries that a script and the runner import, directly or indirectly.
 fn dependencies(script: &str) -> BTreeMap<&'static str, &'static str> {
-    let mut found = BTreeMap::new();
+    let mut libraries = BTreeMap::new();
     let mut pending = vec![RUNNER, script];
     while let Some(importer) = pending.pop() {
         for &(name, source) in LIBRARIES {
             let is_imported = importer.contains(&format!("require('{name}')"));
-            if is_imported && found.insert(name, source).is_none() {
+            if is_imported && !libraries.contains_key(name) {
+                libraries.insert(name, source);
                 pending.push(source);
             }
         }
     }
-    found
+    libraries
 }
 
 fn command(name: &'static str, script: Bytes, keys: &[Bytes], args: &[Bytes]) -> Vec<Bytes> {

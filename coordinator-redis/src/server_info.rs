@@ -11,7 +11,7 @@ use crate::error::ConnectError;
 use crate::identity::IdentityCheck;
 use crate::names::Names;
 use crate::pubsub_mode;
-use crate::reply::{Value, part};
+use crate::reply::{Value, flag, part};
 use crate::script::{Script, script};
 use crate::store_error::{OtherMaxTtl, denied, unusable, with_acl_hint};
 
@@ -34,25 +34,33 @@ pub(crate) struct ServerInfo {
     pub(crate) pubsub_mode: PubSubMode,
     pub(crate) pubsub_mode_age: Duration,
     /// Commands the user isn't allowed to run on the namespace's keys or channels.
-    missing: Vec<String>,
+    denied_commands: Vec<String>,
 }
 
-/// Runs the script. `preferred` is the pub/sub mode to use if none is stored, or `None` outside a
-/// cluster. Permissions are checked only if `channels` is not empty.
-pub(crate) async fn query(
-    client: &StoreClient,
-    (names, config): (&Names, &RedisConfig),
-    identity: &IdentityCheck,
-    preferred: Option<PubSubMode>,
-    channels: &[Bytes],
-) -> Result<ServerInfo, StoreError> {
-    let tag = names.own_tag();
-    let keys = vec![tag.identity(), tag.key("rights", "")];
-    let preferred = Bytes::from(preferred.map(PubSubMode::name).unwrap_or_default());
-    // A tool with default settings must not choose the mode for the fleet.
-    let decides = if config.cleanup || !config.sharded { "1" } else { "0" };
-    let args = [&[preferred, decides.into()], channels].concat();
-    parse(&identity.eval(client, &SERVER_INFO, keys, args).await?.value)
+/// The inputs to `server_info.lua`.
+pub(crate) struct ServerInfoQuery<'a> {
+    pub(crate) names: &'a Names,
+    pub(crate) config: &'a RedisConfig,
+    pub(crate) identity: &'a IdentityCheck,
+    /// The pub/sub mode to use if none is stored, or `None` outside a cluster.
+    pub(crate) preferred_mode: Option<PubSubMode>,
+}
+
+impl ServerInfoQuery<'_> {
+    /// Runs the script. Permissions are checked only if `channels` is not empty.
+    pub(crate) async fn run(
+        &self,
+        client: &StoreClient,
+        channels: &[Bytes],
+    ) -> Result<ServerInfo, StoreError> {
+        let tag = self.names.own_tag();
+        let keys = vec![tag.identity(), tag.key("rights", "")];
+        let mode = Bytes::from(self.preferred_mode.map(PubSubMode::name).unwrap_or_default());
+        // A tool with default settings must not choose the mode for the fleet.
+        let stores_mode = self.config.cleanup || !self.config.sharded;
+        let args = [&[mode, flag(stores_mode)], channels].concat();
+        parse(&self.identity.eval(client, &SERVER_INFO, keys, args).await?.value)
+    }
 }
 
 /// Converts a failed query, a `max_ttl` mismatch or missing permissions to a [`ConnectError`].
@@ -62,9 +70,9 @@ pub(crate) fn check(
     config: &RedisConfig,
 ) -> Result<ServerInfo, ConnectError> {
     let info = reply.map_err(|error| match error.cause_as() {
-        Some(other) => ConnectError::OtherMaxTtl {
+        Some(mismatch) => ConnectError::OtherMaxTtl {
             namespace: config.namespace.clone(),
-            stored: OtherMaxTtl::stored(other).unwrap_or_default(),
+            stored: OtherMaxTtl::stored(mismatch).unwrap_or_default(),
             ours: config.max_ttl,
         },
         None if error.to_string().contains("not allowed from script") => ConnectError::Declined {
@@ -74,23 +82,24 @@ pub(crate) fn check(
         },
         None => unusable(&client.address(), error),
     })?;
-    if info.missing.is_empty() {
+    if info.denied_commands.is_empty() {
         return Ok(info);
     }
-    let missing = info.missing.join(", ");
-    let text = format!("no permission to run {missing} on the namespace's keys or channels");
+    let denied_commands = info.denied_commands.join(", ");
+    let text =
+        format!("no permission to run {denied_commands} on the namespace's keys or channels");
     let error = with_acl_hint(denied(text), None, &client.acl_hint);
     Err(unusable(&client.address(), error))
 }
 
 pub(crate) fn parse(reply: &Value) -> Result<ServerInfo, StoreError> {
     let parts = reply.list()?;
-    let missing = part(parts, 3)?.texts()?;
+    let denied_commands = part(parts, 3)?.texts()?;
     Ok(ServerInfo {
         store: part(parts, 0)?.text()?.to_owned(),
         identity: part(parts, 1)?.text()?.to_owned(),
         quarantine: Duration::from_millis(part(parts, 2)?.number()?),
-        missing: missing.into_iter().map(str::to_owned).collect(),
+        denied_commands: denied_commands.into_iter().map(str::to_owned).collect(),
         pubsub_mode: pubsub_mode::parse(part(parts, 4)?.text()?)?,
         pubsub_mode_age: Duration::from_millis(part(parts, 5)?.number()?),
     })

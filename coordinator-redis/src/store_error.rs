@@ -31,13 +31,13 @@ pub(crate) fn with_acl_hint(
     if !is_denied(&error) {
         return error;
     }
-    let of = match channel {
+    let channel_note = match channel {
         Some(channel) => format!(" (channel `{}`)", String::from_utf8_lossy(channel)),
         None => String::new(),
     };
     denied(format!(
-        "{error}{of}; grant access with `{acl_hint}` (omit the `~` pattern if the user can \
-         already access all keys, and the `&` patterns if it can access all channels)"
+        "{error}{channel_note}; grant access with `{acl_hint}` (omit the `~` pattern if the \
+         user can already access all keys, and the `&` patterns if it can access all channels)"
     ))
 }
 

@@ -57,11 +57,11 @@ pub(crate) async fn preview(
 
 fn parse(reply: &ScriptReply) -> Result<StoreStatus, StoreError> {
     let parts = reply.value.list()?;
-    let left = Duration::from_millis(part(parts, 0)?.number()?);
+    let time_left = Duration::from_millis(part(parts, 0)?.number()?);
     let cause = QuarantineCause::from_name(part(parts, 1)?.text()?);
     let mut status = StoreStatus::new(reply.max_ttl);
     status.lossless = reply.is_lossless;
-    status.quarantine = (!left.is_zero()).then(|| QuarantineStatus::new(cause, left));
+    status.quarantine = (!time_left.is_zero()).then(|| QuarantineStatus::new(cause, time_left));
     Ok(status)
 }
 
@@ -75,17 +75,17 @@ pub(crate) async fn read(connections: &Connections) -> Result<StoreStatus, Store
 
     let client = &connections.client;
     let identity = &connections.identity_check;
-    let mut list = words(&["ZRANGE", "0", LAST_GROUP]);
-    list.insert(1, connections.names.tags_key());
-    let listed = client.command(list).await?;
-    let tags: Vec<_> = listed.texts()?.into_iter().map(Tag::parse).collect();
+    let mut command = words(&["ZRANGE", "0", LAST_GROUP]);
+    command.insert(1, connections.names.tags_key());
+    let reply = client.command(command).await?;
+    let tags: Vec<_> = reply.texts()?.into_iter().map(Tag::parse).collect();
     let previews = tags.iter().map(|tag| preview(client, identity, tag, identity.max_ttl_status()));
     for Preview { status: group, is_pending } in try_join_all(previews).await? {
-        let left = |status: &StoreStatus| {
+        let time_left = |status: &StoreStatus| {
             status.quarantine.as_ref().map(|quarantine| quarantine.ends_within)
         };
         status.lossless |= group.lossless;
-        if !is_pending && left(&group) > left(&status) {
+        if !is_pending && time_left(&group) > time_left(&status) {
             status.quarantine = group.quarantine;
         }
     }
@@ -98,10 +98,10 @@ pub(crate) async fn change(
     change: StoreChange,
 ) -> Result<(), StoreError> {
     let args = arguments(change, connections.identity_check.configured_max_ttl())?;
-    let own = connections.names.own_tag();
+    let own_tag = connections.names.own_tag();
     let mut groups = tags_with_identity(connections).await?;
-    groups.remove(&own);
-    apply(connections, &own, args.clone()).await?;
+    groups.remove(&own_tag);
+    apply(connections, &own_tag, args.clone()).await?;
     for tag in groups {
         // If this fails, part of the change has already taken effect.
         apply(connections, &tag, args.clone()).await.map_err(StoreError::indeterminate)?;

@@ -45,12 +45,12 @@ impl ChannelUsers {
     ) -> Result<ChannelSubscription, StoreError> {
         let mut confirmations = Vec::new();
         for channel in &channels {
-            let mut all = self.channels.lock();
-            let usage = all.entry(channel.clone()).or_default();
+            let mut usages = self.channels.lock();
+            let usage = usages.entry(channel.clone()).or_default();
             usage.users += 1;
             // Retry a denied channel, so that the caller gets an up-to-date result.
             let is_denied = self.denied.lock().contains(channel);
-            usage.confirmation.take_if(|known| is_denied || has_failed(known));
+            usage.confirmation.take_if(|confirmation| is_denied || has_failed(confirmation));
             let confirmation =
                 usage.confirmation.get_or_insert_with(|| self.control.subscribe(channel.clone()));
             confirmations.push(confirmation.clone());
@@ -65,14 +65,14 @@ impl ChannelUsers {
 
 impl Drop for ChannelSubscription {
     fn drop(&mut self) {
-        let mut all = self.owner.channels.lock();
+        let mut usages = self.owner.channels.lock();
         for channel in &self.channels {
-            let Some(usage) = all.get_mut(channel) else {
+            let Some(usage) = usages.get_mut(channel) else {
                 continue;
             };
             usage.users -= 1;
             if usage.users == 0 {
-                all.remove(channel);
+                usages.remove(channel);
                 drop(self.owner.control.unsubscribe(channel.clone()));
             }
         }

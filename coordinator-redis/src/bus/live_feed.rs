@@ -28,8 +28,10 @@ impl LiveFeed {
         channels: BTreeSet<Bytes>,
     ) -> Result<Self, StoreError> {
         let queue = Arc::new(SubscriberQueue::new(channels.clone()));
-        let added = queue.clone();
-        let on_ready = Box::new(move || subscribers.lock().add(&added));
+        let on_ready = Box::new({
+            let queue = queue.clone();
+            move || subscribers.lock().add(&queue)
+        });
         Ok(Self {
             queue,
             _subscription: pubsub.listen(channels, on_ready).await?,

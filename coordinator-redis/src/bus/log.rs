@@ -43,12 +43,11 @@ pub(super) struct Log {
     connections: Arc<Connections>,
     database: DatabaseHeader,
     retention: Duration,
-    /// The maximum number of entries.
-    entries: u64,
+    max_entries: u64,
     /// Ensures that the `retention` mismatch warning is logged only once per backend.
-    other_retention: Once,
+    retention_warning: Once,
     /// Ensures that the `log_entries` mismatch warning is logged only once per backend.
-    other_entries: Once,
+    max_entries_warning: Once,
 }
 
 /// One entry of a stream, which holds one or more messages.
@@ -66,7 +65,7 @@ pub(super) struct Page {
     pub(super) identity: Arc<str>,
     /// The number of the log's last message.
     pub(super) last: u64,
-    pub(super) more: bool,
+    pub(super) has_more: bool,
     pub(super) entries: Vec<Entry>,
 }
 
@@ -75,11 +74,11 @@ impl Log {
         let database = DatabaseHeader::new(connections.database);
         Self {
             retention: connections.config.retention.min(MAX_RETENTION),
-            entries: connections.config.log_entries.min(MAX_ENTRIES),
+            max_entries: connections.config.log_entries.min(MAX_ENTRIES),
             connections,
             database,
-            other_retention: Once::new(),
-            other_entries: Once::new(),
+            retention_warning: Once::new(),
+            max_entries_warning: Once::new(),
         }
     }
 
@@ -90,11 +89,11 @@ impl Log {
         packets: Vec<Packer>,
     ) -> Result<(), StoreError> {
         let mode = *self.connections.pubsub_mode.borrow();
-        let entries = self.connections.config.cleanup.then_some(self.entries);
+        let max_entries = self.connections.config.cleanup.then_some(self.max_entries);
         let mut args = vec![
             mode.publish_command().into(),
             self.channel(topic),
-            or_empty(entries).into(),
+            or_empty(max_entries).into(),
             self.retention.as_millis().to_string().into(),
             MAX_NOTICE_BYTES.to_string().into(),
         ];
@@ -104,22 +103,22 @@ impl Log {
         }
         // Always use the bulk connection. With two connections, a small message could overtake a
         // large one, and readers would then drop the large message as a duplicate.
-        let last = self.run(&APPEND, topic, args, PAGE_BYTES).await?;
-        self.warn_if_limits_differ(&last);
+        let stored_limits = self.run(&APPEND, topic, args, PAGE_BYTES).await?;
+        self.warn_if_limits_differ(&stored_limits);
         Ok(())
     }
 
-    /// Warns if our limits differ from the previously stored ones. `last` contains the stored
+    /// Warns if our limits differ from the previously stored ones. `stored_limits` contains the
     /// retention in milliseconds and the maximum entry count.
-    fn warn_if_limits_differ(&self, last: &Value) {
-        let Ok([retention, entries]) = last.list() else {
+    fn warn_if_limits_differ(&self, stored_limits: &Value) {
+        let Ok([retention, max_entries]) = stored_limits.list() else {
             return;
         };
         if let Ok(theirs) = retention.number()
             && self.retention.as_millis() != theirs.into()
         {
             let theirs = Duration::from_millis(theirs);
-            self.other_retention.call_once(|| {
+            self.retention_warning.call_once(|| {
                 tracing::warn!(
                     ours = ?self.retention,
                     ?theirs,
@@ -128,12 +127,12 @@ impl Log {
                 );
             });
         }
-        if let Ok(theirs) = entries.number()
-            && self.entries != theirs
+        if let Ok(theirs) = max_entries.number()
+            && self.max_entries != theirs
         {
-            self.other_entries.call_once(|| {
+            self.max_entries_warning.call_once(|| {
                 tracing::warn!(
-                    ours = self.entries,
+                    ours = self.max_entries,
                     theirs,
                     "processes disagree on how many durable log entries to keep; the lower \
                      `log_entries` applies to all of them"
@@ -144,12 +143,12 @@ impl Log {
 
     /// Returns the position after the last message.
     pub(super) async fn end(&self, topic: &Topic) -> Result<LogPosition, StoreError> {
-        let kept = self.retention.as_millis().to_string().into();
-        let reply = self.run(&END, topic, vec![kept], 0).await?;
+        let retention = self.retention.as_millis().to_string().into();
+        let reply = self.run(&END, topic, vec![retention], 0).await?;
         let parts = reply.list()?;
         Ok(LogPosition {
             identity: Some(part(parts, 0)?.text()?.into()),
-            id: id(part(parts, 1)?)?,
+            id: parse_id(part(parts, 1)?)?,
             number: Some(part(parts, 2)?.number()?),
         })
     }
@@ -163,8 +162,8 @@ impl Log {
         Ok(Page {
             identity: part(parts, 0)?.text()?.into(),
             last: part(parts, 1)?.number()?,
-            more: part(parts, 2)?.number()? == 1,
-            entries: entries.iter().map(entry).collect::<Result<_, _>>()?,
+            has_more: part(parts, 2)?.number()? == 1,
+            entries: entries.iter().map(parse_entry).collect::<Result<_, _>>()?,
         })
     }
 
@@ -193,16 +192,16 @@ impl Log {
     }
 }
 
-fn entry(value: &Value) -> Result<Entry, StoreError> {
+fn parse_entry(value: &Value) -> Result<Entry, StoreError> {
     let parts = value.list()?;
     Ok(Entry {
-        id: id(part(parts, 0)?)?,
+        id: parse_id(part(parts, 0)?)?,
         first: part(parts, 1)?.number()?,
         packet: part(parts, 2)?.bytes()?.clone(),
     })
 }
 
-fn id(value: &Value) -> Result<EntryId, StoreError> {
+fn parse_id(value: &Value) -> Result<EntryId, StoreError> {
     let text = value.text()?;
     text.parse().map_err(|()| StoreError::unreadable(text))
 }

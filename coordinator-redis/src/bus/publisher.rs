@@ -52,10 +52,12 @@ impl Publisher {
             return Ok(());
         };
         check_batch(batch, MAX_PAYLOAD_BYTES)?;
+
         let failed = |error: StoreError| error.into_bus_error("publish to", &first.topic);
         let bytes: usize = batch.iter().map(|frame| frame.payload.len()).sum();
         let bytes = u32::try_from(bytes.min(MAX_WAITING_BYTES)).unwrap_or(u32::MAX);
         let _reserved = self.capacity.acquire_many(bytes).await.map_err(|_| failed(closed()))?;
+
         let by_topic = self.pack(batch).await?;
         match &self.log {
             None => self.send(by_topic).await.map_err(failed),
@@ -69,7 +71,7 @@ impl Publisher {
         for frame in batch {
             let packets =
                 by_topic.entry(frame.topic.clone()).or_insert_with(|| Vec::with_capacity(1));
-            let packer = packer(packets, frame.payload.len());
+            let packer = packer_for(packets, frame.payload.len());
             let is_large = frame.payload.len() > MAX_INLINE_BYTES;
             if is_large && frame.kind == FrameKind::Message && self.log.is_none() {
                 let reference = large_payloads::store(&self.connections, &frame.payload)
@@ -107,8 +109,9 @@ async fn store(log: &Log, by_topic: PacketsByTopic) -> Result<(), StoreError> {
 }
 
 /// Returns the last packet, or starts a new one if the payload doesn't fit.
-fn packer(packets: &mut Vec<Packer>, payload: usize) -> &mut Packer {
-    let is_full = |last: &Packer| last.frames() > 0 && last.bytes() + payload > MAX_PACKET_BYTES;
+fn packer_for(packets: &mut Vec<Packer>, payload_bytes: usize) -> &mut Packer {
+    let is_full =
+        |last: &Packer| last.frames() > 0 && last.bytes() + payload_bytes > MAX_PACKET_BYTES;
     if packets.last().is_none_or(is_full) {
         packets.push(Packer::default());
     }

@@ -36,7 +36,7 @@ impl MessageHandler for Router {
         }
         let mut subscribers = self.subscribers.lock();
         let mut pending = Vec::new();
-        if let Err(error) = read(&mut subscribers, channel, payload, &mut pending) {
+        if let Err(error) = deliver_packet(&mut subscribers, channel, payload, &mut pending) {
             let error = error.to_string();
             tracing::warn!(error, "received a malformed bus packet");
             for queue in subscribers.of(channel) {
@@ -44,8 +44,8 @@ impl MessageHandler for Router {
             }
         }
         drop(subscribers);
-        for pending in pending {
-            (self.fetch)(self.subscribers.clone(), pending);
+        for payload in pending {
+            (self.fetch)(self.subscribers.clone(), payload);
         }
     }
 
@@ -59,7 +59,7 @@ impl MessageHandler for Router {
 }
 
 /// Delivers a packet's frames, stopping at the first malformed one.
-fn read(
+fn deliver_packet(
     subscribers: &mut Subscribers<Bytes>,
     channel: &Bytes,
     packet: Bytes,
@@ -70,7 +70,7 @@ fn read(
     }
     let mut unpacker = Unpacker::new(packet)?;
     let mut frames = Vec::new();
-    let ended = loop {
+    let result = loop {
         match unpacker.next_frame() {
             Ok(Some(Packed::Whole(frame))) => frames.extend(subscribers.unless_pending(frame)),
             Ok(Some(Packed::Away(frame, reference))) => {
@@ -82,7 +82,7 @@ fn read(
         }
     };
     subscribers.deliver(channel, frames);
-    ended
+    result
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use super::gather::gather;
 use super::refresher::Refresher;
-use super::subscription_router::{self, ChannelRoutes};
+use super::subscription_router::{self, ChannelRoutes, Route};
 use super::{
     Client, ClientFactory, Listener, PipelineResults, PubSubMode, PubSubModeReceiver, ServerReply,
 };
@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     /// Returns the ID and client of the node that owns `slot`.
-    fn node(&self, slot: u16) -> Result<(u64, Arc<dyn Client>), StoreError> {
+    fn node(&self, slot: u16) -> Result<Route, StoreError> {
         let node = self.map.lock().node(slot);
         node.ok_or_else(|| {
             self.refresher.request();
@@ -99,14 +99,14 @@ impl Cluster {
     }
 
     /// Returns the client for a redirect's target, and updates the slot map on `MOVED`.
-    fn redirect_target(&self, to: &Redirect) -> Result<Arc<dyn Client>, StoreError> {
+    fn redirect_target(&self, redirect: &Redirect) -> Result<Arc<dyn Client>, StoreError> {
         self.refresher.request();
-        let Some(host) = &to.host else {
+        let Some(host) = &redirect.host else {
             return Err(StoreError::unavailable("cluster redirect has no target address"));
         };
         let mut map = self.map.lock();
-        if !to.once {
-            map.slot_moved(to.slot, host);
+        if !redirect.once {
+            map.slot_moved(redirect.slot, host);
         }
         map.client(host).map_err(StoreError::unavailable)
     }
@@ -115,18 +115,18 @@ impl Cluster {
     /// command wasn't executed.
     async fn follow_redirect(
         &self,
-        mut to: Redirect,
+        mut redirect: Redirect,
         command: &[Bytes],
     ) -> Result<Value, StoreError> {
-        let mut queried = self.map.lock().owner(to.slot);
+        let mut queried = self.map.lock().owner(redirect.slot);
         for _ in 0..MAX_REDIRECTS {
-            to = to.with_default_host(queried.as_ref());
-            let node = self.redirect_target(&to)?;
-            queried.clone_from(&to.host);
+            redirect = redirect.with_default_host(queried.as_ref());
+            let node = self.redirect_target(&redirect)?;
+            queried.clone_from(&redirect.host);
 
             // `ASKING` applies only to the next command, so send both in one pipeline.
             let mut commands = Vec::new();
-            if to.once {
+            if redirect.once {
                 commands.push(vec![Bytes::from_static(b"ASKING")]);
             }
             commands.push(command.to_vec());
@@ -134,7 +134,7 @@ impl Cluster {
             let mut replies = self.refresher.observe(node.pipeline(commands).await)?;
             let reply = replies.pop().ok_or_else(|| StoreError::unreadable("empty reply"))?;
             match Redirect::of(&reply) {
-                Some(next) => to = next,
+                Some(next) => redirect = next,
                 None => return self.refresher.observe(reply),
             }
         }
@@ -145,14 +145,15 @@ impl Cluster {
 
     /// Runs commands using one pipeline per node.
     async fn run(&self, commands: Vec<Vec<Bytes>>) -> Vec<Result<Value, StoreError>> {
-        let mut groups = BTreeMap::<u64, (Arc<dyn Client>, Vec<usize>)>::new();
+        let mut by_node = BTreeMap::<u64, (Arc<dyn Client>, Vec<usize>)>::new();
         let mut results = Vec::with_capacity(commands.len());
         for (index, command) in commands.iter().enumerate() {
             let key = command.get(1).map(Bytes::as_ref).unwrap_or_default();
             match self.node(slot(key)) {
-                Ok((number, node)) => {
-                    let (_, indexes) = groups.entry(number).or_insert((node, Vec::new()));
+                Ok(Route { id, client }) => {
+                    let (_, indexes) = by_node.entry(id).or_insert((client, Vec::new()));
                     indexes.push(index);
+                    // The node's reply replaces this placeholder.
                     results.push(Err(StoreError::unreadable("empty reply")));
                 }
                 Err(error) => results.push(Err(error)),
@@ -160,17 +161,17 @@ impl Cluster {
         }
 
         let commands = &commands;
-        let requests = groups.into_values().map(async |(node, indexes)| {
-            let group = indexes.iter().map(|index| commands[*index].clone()).collect();
+        let requests = by_node.into_values().map(async |(node, indexes)| {
+            let batch = indexes.iter().map(|index| commands[*index].clone()).collect();
             let replies = self
                 .refresher
-                .observe(node.pipeline(group).await)
+                .observe(node.pipeline(batch).await)
                 .unwrap_or_else(|error| vec![Err(error); indexes.len()]);
             indexes.into_iter().zip(replies).collect::<Vec<_>>()
         });
         for (index, reply) in join_all(requests).await.into_iter().flatten() {
             results[index] = match Redirect::of(&reply) {
-                Some(to) => self.follow_redirect(to, &commands[index]).await,
+                Some(redirect) => self.follow_redirect(redirect, &commands[index]).await,
                 None => self.refresher.observe(reply),
             };
         }
@@ -215,7 +216,7 @@ impl Cluster {
         let best = views.iter().filter(|view| view.is_healthy).max_by_key(|view| view.epoch);
         let has_changed = self.map.lock().set(best);
         if has_changed {
-            self.changed.send_modify(|number| *number += 1);
+            self.changed.send_modify(|version| *version += 1);
         }
         match (best, views.first()) {
             (Some(_), _) => Ok(()),
@@ -245,7 +246,7 @@ impl Client for Cluster {
         args: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
         let key = keys.first().map(Bytes::as_ref).unwrap_or_default();
-        let (_, node) = self.node(slot(key))?;
+        let node = self.node(slot(key))?.client;
         let mut request = node.eval(script, keys.clone(), args.clone());
         let reply = if let Ok(reply) = timeout(REFRESH_AFTER, &mut request).await {
             reply
@@ -253,11 +254,11 @@ impl Client for Cluster {
             self.refresher.request();
             request.await
         };
-        let Some(to) = Redirect::of(&reply) else {
+        let Some(redirect) = Redirect::of(&reply) else {
             return self.refresher.observe(reply);
         };
         // Send the source because the other node may not have the script cached.
-        self.follow_redirect(to, &script.by_source(&keys, &args)).await
+        self.follow_redirect(redirect, &script.by_source(&keys, &args)).await
     }
 
     async fn publish(
@@ -303,7 +304,7 @@ impl Client for Cluster {
 }
 
 impl ChannelRoutes for Cluster {
-    fn route(&self, channel: &[u8]) -> Option<(u64, Arc<dyn Client>)> {
+    fn route(&self, channel: &[u8]) -> Option<Route> {
         let mut map = self.map.lock();
         // If the majority is unreachable, we can't tell whether the slot has moved.
         if !map.is_healthy {
@@ -316,13 +317,13 @@ impl ChannelRoutes for Cluster {
         self.refresher.request();
     }
 
-    fn slot_moved(&self, to: &Redirect) {
+    fn slot_moved(&self, redirect: &Redirect) {
         let mut map = self.map.lock();
-        let to = to.clone().with_default_host(map.owner(to.slot).as_ref());
-        if !to.once
-            && let Some(host) = &to.host
+        let redirect = redirect.clone().with_default_host(map.owner(redirect.slot).as_ref());
+        if !redirect.once
+            && let Some(host) = &redirect.host
         {
-            map.slot_moved(to.slot, host);
+            map.slot_moved(redirect.slot, host);
         }
     }
 }

@@ -124,8 +124,10 @@ impl<C: Connector> Dialer<C> {
 
             let usual = *context.usual_duration.lock();
             let open = || timed(open(connector.clone()));
-            let needed = usual.map(|usual| (usual * 2).min(Patience::after(usual).limit()));
-            let redial = Redial::default().at_least(needed.unwrap_or_default().max(min_interval));
+            let time_to_connect =
+                usual.map(|usual| (usual * 2).min(Patience::after(usual).limit()));
+            let redial =
+                Redial::default().at_least(time_to_connect.unwrap_or_default().max(min_interval));
             let is_conclusive =
                 |result: &Result<_, _>| !result.as_ref().is_err_and(ConnectError::is_transient);
             let (connection, took) = redial.run(open, || usual.is_some(), is_conclusive).await?;

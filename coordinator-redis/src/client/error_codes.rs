@@ -83,8 +83,8 @@ pub(super) fn classify(
         return Some(ClassifiedError { error: denied(full_error.to_string()), is_broken: false });
     }
 
-    let is_match = |known: &str| known == code || detail.starts_with(known);
-    let (_, advice) = TRANSIENT_ERRORS.iter().find(|(known, _)| is_match(known))?;
+    let is_match = |pattern: &str| pattern == code || detail.starts_with(pattern);
+    let (_, advice) = TRANSIENT_ERRORS.iter().find(|(pattern, _)| is_match(pattern))?;
     // The server was demoted in a failover. A new connection may reach the new primary.
     let is_broken = code == "READONLY";
     let message = full_error.to_string();
@@ -161,20 +161,20 @@ pub(super) fn connect_error(
 /// Builds the error for a non-retryable rejection of a new connection.
 fn declined(host: String, code: &str, detail: &str) -> ConnectError {
     // Versions differ in how they quote a command's name.
-    let plain = detail.replace(['`', '\''], "");
-    if plain.starts_with("unknown command HELLO") {
+    let unquoted = detail.replace(['`', '\''], "");
+    if unquoted.starts_with("unknown command HELLO") {
         return without_hello();
     }
-    if plain.contains("not allowed in cluster mode") {
+    if unquoted.contains("not allowed in cluster mode") {
         return ConnectError::cluster_node(host);
     }
-    let known = CONNECT_ADVICE.iter().find(|(part, _)| plain.contains(part));
+    let advice_entry = CONNECT_ADVICE.iter().find(|(part, _)| unquoted.contains(part));
     // Keep only the first sentence, since the protected mode error runs to a full paragraph.
     let (first_sentence, _) = detail.split_once(". ").unwrap_or((detail, ""));
     ConnectError::Declined {
         host,
         answer: format!("{code} {first_sentence}"),
-        advice: known.map_or(
+        advice: advice_entry.map_or(
             "check that the server is Redis 6.2 or later, and that no proxy is blocking \
              commands",
             |(_, advice)| advice,

@@ -40,9 +40,9 @@ impl EventSender {
         match event {
             ListenEvent::Message { channel, payload } => {
                 buffer.received += 1;
-                buffer.message(self.0.max_bytes, channel, payload);
+                buffer.push_message(self.0.max_bytes, channel, payload);
             }
-            other => buffer.event(other),
+            other => buffer.push_event(other),
         }
         drop(buffer);
         self.0.changed.notify_one();
@@ -122,7 +122,7 @@ fn weight(channel: &Bytes, payload: &Bytes) -> usize {
 }
 
 impl Buffer {
-    fn message(&mut self, max_bytes: usize, channel: Bytes, payload: Bytes) {
+    fn push_message(&mut self, max_bytes: usize, channel: Bytes, payload: Bytes) {
         if self.receiver_dropped {
             return;
         }
@@ -139,19 +139,20 @@ impl Buffer {
     }
 
     fn overflow(&mut self) {
-        if std::mem::replace(&mut self.has_overflowed, true) {
+        if self.has_overflowed {
             return;
         }
+        self.has_overflowed = true;
         tracing::warn!(
             messages = self.messages,
             bytes = self.bytes,
             "subscriber queue is full; dropping messages, which subscribers will see as a gap"
         );
-        self.event(ListenEvent::Disconnected(Arc::from("subscriber queue overflowed")));
-        self.event(ListenEvent::Connected);
+        self.push_event(ListenEvent::Disconnected(Arc::from("subscriber queue overflowed")));
+        self.push_event(ListenEvent::Connected);
     }
 
-    fn event(&mut self, event: ListenEvent) {
+    fn push_event(&mut self, event: ListenEvent) {
         if self.receiver_dropped {
             return;
         }

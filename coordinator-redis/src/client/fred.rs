@@ -25,7 +25,7 @@ use connection::Connection;
 use listen_connection::{Sink, Stream};
 
 /// Message buffer capacity for connections that never subscribe.
-const NO_MESSAGES: usize = 8;
+const UNUSED_BUFFER_CAPACITY: usize = 8;
 
 /// Creates clients backed by `fred`.
 pub(crate) struct FredClientFactory {
@@ -116,12 +116,13 @@ impl Connector for ConnectOptions {
     }
 
     async fn connect(&self, kind: ServerKind) -> Result<Connection, ConnectError> {
-        let connection = Connection::connect(self, self.limits.response, NO_MESSAGES)
+        let connection = Connection::connect(self, self.limits.response, UNUSED_BUFFER_CAPACITY)
             .await
             .map_err(|error| connect_options::connect_error(&self.host, error))?;
         // Query the role even when it doesn't matter, to verify the connection. Some servers close
         // it after the first command, and `fred` treats that as a successful handshake.
-        if connection.is_replica(self.address()).await? && kind == ServerKind::Primary {
+        let is_replica = connection.is_replica(self.address()).await?;
+        if is_replica && kind == ServerKind::Primary {
             return Err(ConnectError::Replica { host: self.address() });
         }
         Ok(connection)

@@ -36,11 +36,11 @@ impl Freshness {
     pub(super) fn record_query(&self, began: Instant, has_majority: bool) {
         // A single failure may only mean that an idle connection was closed.
         let failed_before = self.last_query_failed.swap(!has_majority, Ordering::Relaxed);
-        self.confirmed_at.send_modify(|at| {
+        self.confirmed_at.send_modify(|confirmed_at| {
             if has_majority {
-                *at = Some(began);
+                *confirmed_at = Some(began);
             } else if failed_before {
-                *at = None;
+                *confirmed_at = None;
             }
         });
     }
@@ -48,8 +48,8 @@ impl Freshness {
     /// Returns whether to query the Sentinels now. This is early enough that a busy client doesn't
     /// have to wait.
     pub(super) fn is_query_due(&self) -> bool {
-        let known = (*self.shortest_ttl.lock(), *self.confirmed_at.borrow());
-        matches!(known, (Some(ttl), Some(at)) if at.elapsed() >= ttl / 4)
+        let snapshot = (*self.shortest_ttl.lock(), *self.confirmed_at.borrow());
+        matches!(snapshot, (Some(ttl), Some(confirmed_at)) if confirmed_at.elapsed() >= ttl / 4)
     }
 
     /// Waits for a query that began less than half a TTL ago, unless the Sentinels are unreachable.

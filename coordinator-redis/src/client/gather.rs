@@ -31,8 +31,10 @@ pub(super) async fn gather<F: Future>(
             return replies;
         };
         replies[index] = Some(reply);
-        let newer = grace(&replies).map(|grace| Instant::now() + grace);
-        deadline = deadline.into_iter().chain(newer).min();
+        if let Some(grace) = grace(&replies) {
+            let grace_end = Instant::now() + grace;
+            deadline = Some(deadline.unwrap_or(grace_end).min(grace_end));
+        }
     }
 }
 

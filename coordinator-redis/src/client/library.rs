@@ -111,7 +111,10 @@ pub(super) trait SubscriptionSink: Send {
 /// The receiving half of a subscriber connection.
 pub(super) trait MessageStream: Send {
     /// Forwards the next message. Fails once the connection is closed and drained. Cancel safe.
-    fn forward(&mut self, to: &EventSender) -> impl Future<Output = Result<(), StoreError>> + Send;
+    fn forward(
+        &mut self,
+        events: &EventSender,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
 }
 
 /// Why a subscription failed.

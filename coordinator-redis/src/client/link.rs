@@ -73,7 +73,9 @@ impl<T: CallConnection> Link<T> {
         while !*is_retired.borrow() {
             sleep_until(self.overdue_at(sent_at)).await;
             if self.is_overdue() {
-                if !std::mem::replace(&mut self.state.lock().is_being_checked, true) {
+                let was_being_checked =
+                    std::mem::replace(&mut self.state.lock().is_being_checked, true);
+                if !was_being_checked {
                     check();
                 }
                 drop(timeout(PATIENCE, is_retired.changed()).await);
@@ -135,13 +137,12 @@ impl<T: CallConnection> Link<T> {
 
     fn is_overdue(&self) -> bool {
         let state = self.state.lock();
-        let silence = state.silent_since.map(|since| since.elapsed());
-        silence >= Some(state.ping_after())
+        state.silent_since.is_some_and(|since| since.elapsed() >= state.ping_after())
     }
 }
 
 impl State {
-    /// The `PING` goes out early, so that it has had its chance when the patience runs out.
+    /// Returns how much silence triggers a `PING`. This leaves time for a reply before the limit.
     fn ping_after(&self) -> Duration {
         self.patience.limit().saturating_sub(PROBE_INTERVAL)
     }

@@ -120,8 +120,8 @@ impl<C: Connector> ListenerTask<C> {
     /// Returns `Ok` when the listener is dropped, or an error when the connection fails.
     async fn listen(&mut self, mut connection: Connection<C>) -> Result<(), StoreError> {
         let (sink, _) = &connection;
-        let mut ticks = interval(sink.probe_interval());
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut probes = interval(sink.probe_interval());
+        probes.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut retries = interval(RETRY_DENIED_INTERVAL);
         retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.silences.mark_unchanged();
@@ -133,7 +133,7 @@ impl<C: Connector> ListenerTask<C> {
                     Some(command) => self.handle_command(&mut connection, command).await?,
                     None => return Ok(()),
                 },
-                _ = ticks.tick() => self.probe(&mut connection, PROBE_TIMEOUT).await?,
+                _ = probes.tick() => self.probe(&mut connection, PROBE_TIMEOUT).await?,
                 Ok(()) = self.silences.changed() => {
                     self.probe(&mut connection, PATIENCE).await?;
                 }
@@ -224,16 +224,16 @@ impl<C: Connector> ListenerTask<C> {
         connection: &mut Connection<C>,
         command: ListenerCommand,
     ) -> Result<(), StoreError> {
-        let changed = self.set_subscribed(connection, command.channel, command.subscribe).await;
-        let (outcome, result) = match changed {
+        let result = self.set_subscribed(connection, command.channel, command.subscribe).await;
+        let (connection_status, reply) = match result {
             Ok(()) => (Ok(()), Ok(())),
             Err(SubscribeError::Refused(error)) => (Ok(()), Err(error)),
             Err(SubscribeError::Broken(error)) => (Err(error.clone()), Err(error)),
         };
-        if let Err(Err(error)) = command.reply.send(result) {
+        if let Err(Err(error)) = command.reply.send(reply) {
             tracing::debug!(?error, "background subscription change failed");
         }
-        outcome
+        connection_status
     }
 
     async fn probe(

@@ -20,7 +20,10 @@ pub(super) struct LoginBackoffs(Mutex<BTreeMap<String, LoginBackoff<Failure>>>);
 enum Failure {
     Password(LoginRefused),
     #[cfg(feature = "_tls")]
-    Certificate(LoginRefused, &'static str),
+    Certificate {
+        refused: LoginRefused,
+        advice: &'static str,
+    },
     Provider(String),
 }
 
@@ -28,7 +31,7 @@ impl LoginBackoffs {
     /// Allows one attempt per backoff interval. Other callers get the last error.
     pub(super) fn admit(&self, host: &str) -> Result<(), ConnectError> {
         let admitted = self.0.lock().get(host).map_or(Ok(()), LoginBackoff::admit);
-        admitted.map_err(|last| last.error(host))
+        admitted.map_err(|failure| failure.error(host))
     }
 
     /// Records the outcome of an attempt. If the login was rejected, sets [`LoginRefused`] as the
@@ -65,7 +68,7 @@ impl Failure {
             }
             #[cfg(feature = "_tls")]
             ConnectError::Tls { source, advice, .. } if super::tls::rejects_client(advice) => {
-                Some(Self::Certificate(LoginRefused::new(source.to_string()), advice))
+                Some(Self::Certificate { refused: LoginRefused::new(source.to_string()), advice })
             }
             ConnectError::NoCredentials { source, .. } => {
                 Some(Self::Provider(with_causes(&**source)))
@@ -81,7 +84,7 @@ impl Failure {
                 ConnectError::Refused { host, source: refused.clone().into() }
             }
             #[cfg(feature = "_tls")]
-            Self::Certificate(refused, advice) => {
+            Self::Certificate { refused, advice } => {
                 ConnectError::Tls { host, advice, source: refused.clone().into() }
             }
             Self::Provider(reason) => {

@@ -16,7 +16,7 @@ use super::freshness::Freshness;
 use super::gather::gather;
 use super::refresher::Refresher;
 use super::sentinel::Sentinels;
-use super::subscription_router::{self, ChannelRoutes};
+use super::subscription_router::{self, ChannelRoutes, Route};
 use super::{
     Client, ClientFactory, Listener, PipelineResults, PubSubMode, PubSubModeReceiver, ServerKind,
     is_replica,
@@ -141,7 +141,7 @@ impl PrimaryClient {
     fn set(&self, primary: Option<Primary>) {
         let mut current = self.current.lock();
         *current = primary;
-        self.changed.send_modify(|number| *number += 1);
+        self.changed.send_modify(|version| *version += 1);
     }
 
     /// Finds the primary and connects to it, skipping a server that has just timed out.
@@ -189,12 +189,14 @@ impl PrimaryClient {
 
     /// Verifies the current primary, and looks for a new one if necessary.
     async fn refresh(self: Arc<Self>) {
-        let found = self.find_successor().await;
-        let refusal = found.as_ref().err().and_then(|error| LoginRefused::find(error));
+        let successor = self.find_successor().await;
+        let refusal = successor.as_ref().err().and_then(|error| LoginRefused::find(error));
         *self.refusal.lock() = refusal.cloned();
-        let known = self.current_primary().map(|primary| primary.host);
-        match found {
-            Ok(Some(primary)) if known.as_ref() != Some(&primary.host) => self.set_primary(primary),
+        let current_host = self.current_primary().map(|primary| primary.host);
+        match successor {
+            Ok(Some(primary)) if current_host.as_ref() != Some(&primary.host) => {
+                self.set_primary(primary);
+            }
             // The existing client reconnects automatically.
             Ok(_) => {}
             Err(error) => tracing::debug!(%error, "cannot find the primary"),
@@ -204,19 +206,20 @@ impl PrimaryClient {
     /// Returns `None` if the current primary is confirmed, and otherwise runs discovery. A demoted
     /// primary is cleared first.
     async fn find_successor(&self) -> Result<Option<Primary>, ConnectError> {
-        let Some(known) = self.current_primary() else {
+        let Some(current) = self.current_primary() else {
             return self.find_primary(None).await.map(Some);
         };
         let role = match &self.discovery {
-            PrimaryDiscovery::Servers(_) => role(known.client.as_ref(), ROLE_TIMEOUT).await,
+            PrimaryDiscovery::Servers(_) => query_role(current.client.as_ref(), ROLE_TIMEOUT).await,
             PrimaryDiscovery::Sentinels(sentinels) => {
                 let began = Instant::now();
                 match sentinels.primary(&self.address).await {
                     // Sentinel has replaced this primary, so its grants are no longer valid (I8).
-                    Ok(host) if host != known.host => Role::Replica,
+                    Ok(host) if host != current.host => Role::Replica,
                     Ok(_) | Err(_) => {
                         self.freshness.record_query(began, sentinels.has_majority());
-                        match role(known.client.as_ref(), ROLE_TIMEOUT_WITH_SENTINELS).await {
+                        match query_role(current.client.as_ref(), ROLE_TIMEOUT_WITH_SENTINELS).await
+                        {
                             Role::Replica => Role::Replica,
                             Role::Primary | Role::Unknown | Role::TimedOut => Role::Primary,
                         }
@@ -226,10 +229,10 @@ impl PrimaryClient {
         };
         match role {
             Role::Primary => return Ok(None),
-            Role::Replica => self.clear_primary(&known),
+            Role::Replica => self.clear_primary(&current),
             Role::Unknown | Role::TimedOut => {}
         }
-        let timed_out = (role == Role::TimedOut).then_some(&known.host);
+        let timed_out = (role == Role::TimedOut).then_some(&current.host);
         self.find_primary(timed_out).await.map(Some)
     }
 }
@@ -242,7 +245,7 @@ fn grace(attempts: &[Option<Result<Primary, ConnectError>>]) -> Option<Duration>
     Some(if is_decided { Duration::ZERO } else { GRACE })
 }
 
-async fn role(client: &dyn Client, limit: Duration) -> Role {
+async fn query_role(client: &dyn Client, limit: Duration) -> Role {
     let command = vec!["INFO".into(), "replication".into()];
     let Ok(result) = lenient_timeout(limit, client.command(command)).await else {
         return Role::TimedOut;
@@ -301,9 +304,9 @@ impl Client for PrimaryClient {
         };
 
         // I8: the Sentinels may have confirmed the next primary, and not the one that replied.
-        let is_void = script.is_takeover() && changed.has_changed().unwrap_or(true);
+        let may_be_stale = script.is_takeover() && changed.has_changed().unwrap_or(true);
         self.refresher.observe(match reply {
-            Some(reply) if !is_void => reply,
+            Some(reply) if !may_be_stale => reply,
             _ => Err(StoreError::indeterminate("the primary has changed")),
         })
     }
@@ -336,9 +339,9 @@ impl Client for PrimaryClient {
 }
 
 impl ChannelRoutes for PrimaryClient {
-    fn route(&self, _channel: &[u8]) -> Option<(u64, Arc<dyn Client>)> {
+    fn route(&self, _channel: &[u8]) -> Option<Route> {
         let current = self.current.lock();
-        Some((*self.changed.borrow(), current.as_ref()?.client.clone()))
+        Some(Route { id: *self.changed.borrow(), client: current.as_ref()?.client.clone() })
     }
 
     fn request_recheck(&self) {

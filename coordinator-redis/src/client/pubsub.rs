@@ -46,6 +46,7 @@ impl PubSubMode {
 
     /// Returns a receiver that always holds this mode.
     pub(crate) fn fixed(self) -> PubSubModeReceiver {
-        watch::channel(self).1
+        let (_, receiver) = watch::channel(self);
+        receiver
     }
 }

@@ -62,7 +62,7 @@ pub(crate) fn from_application(
 
 impl ClientFactory for RedisClientFactory {
     fn client(&self, host: &Host, kind: ServerKind) -> Result<Arc<dyn Client>, ConnectError> {
-        let bad = |error: redis::RedisError| ConnectError::bad_url(&error.to_string());
+        let bad_url = |error: redis::RedisError| ConnectError::bad_url(&error.to_string());
         let (login, database) = kind.login(&self.endpoint);
         let mut settings =
             RedisConnectionInfo::default().set_protocol(ProtocolVersion::RESP3).set_db(database);
@@ -77,14 +77,14 @@ impl ClientFactory for RedisClientFactory {
             Host::Tcp(name, port) => ConnectionAddr::Tcp(name.clone(), *port),
             Host::Unix(path) => ConnectionAddr::Unix(path.clone()),
         };
-        let info = address.into_connection_info().map_err(bad)?;
+        let info = address.into_connection_info().map_err(bad_url)?;
         let tcp = TcpSettings::default().set_nodelay(true);
         #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
         let tcp = tcp.set_user_timeout(USER_TIMEOUT);
         let info = info.set_tcp_settings(tcp).set_redis_settings(settings);
 
         let connector = RedisConnector {
-            client: redis::Client::open(info).map_err(bad)?,
+            client: redis::Client::open(info).map_err(bad_url)?,
             limits: self.limits,
             #[cfg(feature = "_tls")]
             tls: None,

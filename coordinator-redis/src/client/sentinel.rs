@@ -23,7 +23,7 @@ const GRACE: Duration = Duration::from_millis(100);
 pub(super) struct Sentinels {
     /// The master name in the Sentinel configuration.
     name: String,
-    all: Vec<Arc<dyn Client>>,
+    clients: Vec<Arc<dyn Client>>,
     /// Whether the last query to each Sentinel failed or timed out. Abandoned queries don't count,
     /// or we would never wait for a slow Sentinel again.
     last_failed: Vec<AtomicBool>,
@@ -48,7 +48,7 @@ impl Sentinels {
         let sentinels = hosts.iter().map(|host| factory.client(host, ServerKind::Sentinel));
         Ok(Self {
             name: name.to_owned(),
-            all: sentinels.collect::<Result<_, _>>()?,
+            clients: sentinels.collect::<Result<_, _>>()?,
             last_failed: hosts.iter().map(|_| AtomicBool::new(false)).collect(),
             latest_epoch: AtomicU64::new(0),
             has_majority: AtomicBool::new(false),
@@ -58,8 +58,11 @@ impl Sentinels {
     /// Returns the primary's address. A partitioned Sentinel may report a stale address, so the
     /// highest epoch wins.
     pub(super) async fn primary(&self, address: &str) -> Result<Host, ConnectError> {
-        let queries: Vec<_> =
-            self.all.iter().map(|sentinel| self.query_with_timeout(sentinel.as_ref())).collect();
+        let queries: Vec<_> = self
+            .clients
+            .iter()
+            .map(|sentinel| self.query_with_timeout(sentinel.as_ref()))
+            .collect();
         let replies = gather(queries, |replies| self.is_enough(replies).then_some(GRACE)).await;
 
         let mut responses = Vec::new();
@@ -72,13 +75,13 @@ impl Sentinels {
                 None => {}
             }
         }
-        let has_majority = responses.len() * 2 > self.all.len();
+        let has_majority = responses.len() * 2 > self.clients.len();
         self.has_majority.store(has_majority, Ordering::Relaxed);
 
         let no_primary =
             |source: BoxError| ConnectError::NoPrimary { host: address.to_owned(), source };
         let latest_epoch = self.latest_epoch.load(Ordering::Relaxed);
-        match latest(&responses, latest_epoch, self.all.len()) {
+        match latest(&responses, latest_epoch, self.clients.len()) {
             Some(response) => {
                 self.latest_epoch.store(response.epoch, Ordering::Relaxed);
                 Ok(response.primary.clone())
@@ -103,18 +106,21 @@ impl Sentinels {
         if responses().count() * 2 > replies.len() {
             return true;
         }
-        responses().any(|response| response.epoch >= latest_epoch)
-            && replies
-                .iter()
-                .zip(&self.last_failed)
-                .all(|(reply, last_failed)| reply.is_some() || last_failed.load(Ordering::Relaxed))
+        if !responses().any(|response| response.epoch >= latest_epoch) {
+            return false;
+        }
+        replies
+            .iter()
+            .zip(&self.last_failed)
+            .filter(|(reply, _)| reply.is_none())
+            .all(|(_, last_failed)| last_failed.load(Ordering::Relaxed))
     }
 
     async fn query_with_timeout(
         &self,
         sentinel: &dyn Client,
     ) -> Result<SentinelReply, ConnectError> {
-        let timed_out = |_| failed(sentinel, StoreError::unavailable("timed out"));
+        let timed_out = |_| query_error(sentinel, StoreError::unavailable("timed out"));
         let query = async {
             lenient_timeout(RESPONSE_TIMEOUT, sentinel.ensure_connected())
                 .await
@@ -122,7 +128,7 @@ impl Sentinels {
             lenient_timeout(RESPONSE_TIMEOUT, self.query(sentinel))
                 .await
                 .map_err(timed_out)?
-                .map_err(|error| failed(sentinel, error))
+                .map_err(|error| query_error(sentinel, error))
         };
         match query.await {
             Err(ConnectError::Refused { host, source }) => {
@@ -137,14 +143,14 @@ impl Sentinels {
         let state = ["SENTINEL", "MASTER", &self.name];
         let responses = match sentinel.query(&[&address, &state]).await {
             Err(error) if error.to_string().contains("No such master") => {
-                return Err(self.unknown());
+                return Err(self.unknown_master());
             }
             responses => responses?,
         };
 
         let primary = part(&responses, 0)?;
         if *primary == Value::Nil {
-            return Err(self.unknown());
+            return Err(self.unknown_master());
         }
         let parts = primary.list()?;
         let name = part(parts, 0)?.text()?;
@@ -159,7 +165,7 @@ impl Sentinels {
         Ok(SentinelReply { epoch, primary: Host::Tcp(name.to_owned(), port) })
     }
 
-    fn unknown(&self) -> StoreError {
+    fn unknown_master(&self) -> StoreError {
         StoreError::unavailable(format!(
             "this Sentinel doesn't monitor a master named `{}`; check the name in the URL",
             self.name
@@ -167,7 +173,7 @@ impl Sentinels {
     }
 }
 
-fn failed(sentinel: &dyn Client, error: StoreError) -> ConnectError {
+fn query_error(sentinel: &dyn Client, error: StoreError) -> ConnectError {
     let host = sentinel.address();
     if error.to_string().contains("unknown command") {
         return ConnectError::OtherKind { host, found: "not a Sentinel", wanted: "redis://" };
@@ -179,7 +185,8 @@ fn failed(sentinel: &dyn Client, error: StoreError) -> ConnectError {
 /// epoch below `latest_epoch` is accepted, but only if a majority replied.
 fn latest(responses: &[SentinelReply], latest_epoch: u64, total: usize) -> Option<&SentinelReply> {
     let latest = responses.iter().max_by_key(|response| response.epoch)?;
-    (latest.epoch >= latest_epoch || responses.len() * 2 > total).then_some(latest)
+    let has_majority = responses.len() * 2 > total;
+    (latest.epoch >= latest_epoch || has_majority).then_some(latest)
 }
 
 #[cfg(test)]
@@ -253,7 +260,7 @@ mod tests {
         let sentinels = Sentinels {
             name: "main".to_owned(),
             last_failed: all.iter().map(|_| AtomicBool::new(false)).collect(),
-            all: all.into(),
+            clients: all.into(),
             latest_epoch: AtomicU64::new(0),
             has_majority: AtomicBool::new(false),
         };

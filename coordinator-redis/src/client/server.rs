@@ -124,14 +124,15 @@ impl<C: Connector> ServerClient<C> {
             }
         };
         let mut checks = self.0.checks.lock();
+        // Reap the finished checks.
         while checks.try_join_next().is_some() {}
         checks.spawn_on(check, self.0.dialer.runtime());
     }
 
     /// Returns the shared connection, opening it if necessary.
     async fn connection(&self) -> Result<SharedLink<C>, StoreError> {
-        if let Some(ready) = self.0.ready()? {
-            return Ok(ready);
+        if let Some(link) = self.0.usable_link()? {
+            return Ok(link);
         }
         let server = self.0.clone();
         let reconnect = Box::pin(async move { server.reconnect().await });
@@ -151,7 +152,8 @@ impl<C: Connector> ServerClient<C> {
         let transfer = Transfer::of(&args);
         let eval = |command| self.call(transfer, |conn| async move { conn.eval(command).await });
         let mut loads = self.0.loads.lock().await;
-        let reply = if loads.get(script.name()) > Some(&sent_at) {
+        let was_loaded = loads.get(script.name()).is_some_and(|loaded_at| *loaded_at > sent_at);
+        let reply = if was_loaded {
             // Another request has loaded the script since then, unless that request failed.
             drop(loads);
             match eval(script.by_hash(&keys, &args)).await {
@@ -192,7 +194,7 @@ impl<C: Connector> ServerClient<C> {
 impl<C: Connector> Server<C> {
     /// Returns the shared connection if it is usable, or the last error if it is too soon to
     /// reconnect.
-    fn ready(&self) -> Result<Option<SharedLink<C>>, StoreError> {
+    fn usable_link(&self) -> Result<Option<SharedLink<C>>, StoreError> {
         let mut shared = self.shared.lock();
         shared.take_if(|shared| shared.is_broken());
         if shared.is_none()
@@ -220,8 +222,8 @@ impl<C: Connector> Server<C> {
 
     async fn reconnect(&self) -> Result<SharedLink<C>, StoreError> {
         let mut dialing = self.dialing.lock().await;
-        if let Some(ready) = self.ready()? {
-            return Ok(ready);
+        if let Some(link) = self.usable_link()? {
+            return Ok(link);
         }
         self.connect(&mut dialing).await.map_err(|error| {
             let error = StoreError::unavailable(error);
@@ -246,7 +248,8 @@ impl<C: Connector> Server<C> {
 
     /// A closed backend keeps no connection between requests.
     fn unless_closed(&self, link: Option<SharedLink<C>>) -> Option<SharedLink<C>> {
-        link.filter(|_| !self.dialer.closer().is_closed())
+        let link = link?;
+        if self.dialer.closer().is_closed() { None } else { Some(link) }
     }
 }
 
@@ -259,7 +262,7 @@ impl<C: Connector> Client for ServerClient<C> {
     /// Must only be called from the backend's runtime.
     async fn ensure_connected(&self) -> Result<(), ConnectError> {
         let mut dialing = self.0.dialing.lock().await;
-        if matches!(self.0.ready(), Ok(Some(_))) {
+        if matches!(self.0.usable_link(), Ok(Some(_))) {
             return Ok(());
         }
         self.0.connect(&mut dialing).await.map(drop)

@@ -24,13 +24,25 @@ use crate::store_error::{Redirect, is_denied};
 /// Delay before retrying failed subscriptions.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Identifies a connection by server ID and pub/sub mode.
-type ServerId = (u64, PubSubMode);
+/// Identifies a subscriber connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ServerId {
+    route_id: u64,
+    mode: PubSubMode,
+}
+
+/// The server that currently owns a channel or slot.
+#[derive(Clone)]
+pub(super) struct Route {
+    /// Identifies `client`. A client that replaces it gets a new ID.
+    pub(super) id: u64,
+    pub(super) client: Arc<dyn Client>,
+}
 
 /// Maps channels to servers.
 pub(super) trait ChannelRoutes: Send + Sync {
-    /// Returns the ID and client of the server that owns `channel`, if known.
-    fn route(&self, channel: &[u8]) -> Option<(u64, Arc<dyn Client>)>;
+    /// Returns the server that owns `channel`, if known.
+    fn route(&self, channel: &[u8]) -> Option<Route>;
 
     /// Requests a topology refresh.
     fn request_recheck(&self);
@@ -54,7 +66,7 @@ pub(super) fn open(
         mode,
         event_sender,
         is_connected: true,
-        why: Arc::from("lost the connection to the server"),
+        disconnect_reason: Arc::from("lost the connection to the server"),
         channels: BTreeMap::new(),
         servers: BTreeMap::new(),
         last_attempt: 0,
@@ -112,7 +124,7 @@ impl ChannelState {
 
     /// Returns the current attempt's ID if the server has replied to it.
     fn completed_attempt(&self) -> Option<u64> {
-        self.attempt.filter(|_| self.has_reply)
+        if self.has_reply { self.attempt } else { None }
     }
 
     fn is_wanted(&self) -> bool {
@@ -137,12 +149,13 @@ struct ServerSubscription {
 #[derive(Debug)]
 struct OpenConnection {
     control: SubscriptionControl,
+    /// Dropping this ends the connection's [`event_stream`].
     _open: oneshot::Sender<()>,
 }
 
 /// Sends a subscribe request if the channel's server is connected. Otherwise requests would pile up
 /// because a listener doesn't read commands while reconnecting.
-fn request(
+fn send_subscribe(
     servers: &BTreeMap<ServerId, ServerSubscription>,
     channel: &Bytes,
     entry: &ChannelState,
@@ -151,9 +164,11 @@ fn request(
     let id = entry.server_id?;
     let server = servers.get(&id).filter(|server| server.is_connected)?;
     let connection = server.connection.as_ref()?;
-    let result = connection.control.subscribe(channel.clone());
+    let confirmation = connection.control.subscribe(channel.clone());
     let channel = channel.clone();
-    Some(Box::pin(async move { Completion::Subscribed(id, attempt, channel, result.await) }))
+    Some(Box::pin(async move {
+        Completion::Subscribed { id, attempt, channel, result: confirmation.await }
+    }))
 }
 
 /// One server's events. `None` means that its listener has exited.
@@ -161,9 +176,8 @@ type EventStream = BoxStream<'static, (ServerId, Option<ListenEvent>)>;
 
 /// The result of a background operation.
 enum Completion {
-    Opened(ServerId, Result<Listener, StoreError>),
-    /// Server, attempt ID, channel and result.
-    Subscribed(ServerId, u64, Bytes, Result<(), StoreError>),
+    Opened { id: ServerId, result: Result<Listener, StoreError> },
+    Subscribed { id: ServerId, attempt: u64, channel: Bytes, result: Result<(), StoreError> },
 }
 
 struct SubscriptionRouter {
@@ -173,7 +187,7 @@ struct SubscriptionRouter {
     /// Whether all channels were subscribed when the connection state was last reported.
     is_connected: bool,
     /// The reason for the last disconnect.
-    why: Arc<str>,
+    disconnect_reason: Arc<str>,
     channels: BTreeMap<Bytes, ChannelState>,
     servers: BTreeMap<ServerId, ServerSubscription>,
     last_attempt: u64,
@@ -194,9 +208,12 @@ impl SubscriptionRouter {
         let mut mode_may_change = true;
         loop {
             tokio::select! {
-                Some((id, event)) = self.events.next() => if !self.handle_event(id, event) {
-                    continue;
-                },
+                Some((id, event)) = self.events.next() => {
+                    let needs_reconcile = self.handle_event(id, event);
+                    if !needs_reconcile {
+                        continue;
+                    }
+                }
                 Some(completion) = self.in_flight.next() => self.handle_completion(completion),
                 command = commands.recv() => match command {
                     Some(command) => self.handle_command(command),
@@ -261,7 +278,7 @@ impl SubscriptionRouter {
     /// Reports a disconnect, or updates the reason for the current one.
     fn report_disconnected(&mut self, why: Arc<str>) {
         self.is_connected = false;
-        self.why = why.clone();
+        self.disconnect_reason = why.clone();
         self.event_sender.send(ListenEvent::Disconnected(why));
     }
 
@@ -315,7 +332,7 @@ impl SubscriptionRouter {
             if entry.is_denied()
                 && let Some(attempt) = entry.completed_attempt()
             {
-                self.in_flight.extend(request(&self.servers, &channel, entry, attempt));
+                self.in_flight.extend(send_subscribe(&self.servers, &channel, entry, attempt));
             }
             return;
         }
@@ -336,7 +353,7 @@ impl SubscriptionRouter {
             if entry.denial == Denial::OnRequest
                 && let Some(attempt) = entry.completed_attempt()
             {
-                self.in_flight.extend(request(&self.servers, channel, entry, attempt));
+                self.in_flight.extend(send_subscribe(&self.servers, channel, entry, attempt));
             }
         }
     }
@@ -352,7 +369,7 @@ impl SubscriptionRouter {
 
     fn handle_completion(&mut self, completion: Completion) {
         match completion {
-            Completion::Opened(id, Ok(listener)) => {
+            Completion::Opened { id, result: Ok(listener) } => {
                 if let Some(server) = self.servers.get_mut(&id)
                     && server.connection.is_none()
                 {
@@ -363,11 +380,11 @@ impl SubscriptionRouter {
                     self.events.push(event_stream(id, listener, closed));
                 }
             }
-            Completion::Opened(id, Err(error)) => {
+            Completion::Opened { id, result: Err(error) } => {
                 self.forget_server(id);
                 self.handle_failure(&error);
             }
-            Completion::Subscribed(id, attempt, channel, result) => {
+            Completion::Subscribed { id, attempt, channel, result } => {
                 self.handle_reply(id, attempt, channel, result);
             }
         }
@@ -414,7 +431,7 @@ impl SubscriptionRouter {
     /// Schedules a retry and fails the callers waiting on unrouted channels.
     fn handle_failure(&mut self, error: &StoreError) {
         self.schedule_retry();
-        self.why = error.to_string().into();
+        self.disconnect_reason = error.to_string().into();
         self.channels.retain(|_, entry| {
             if entry.server_id.is_none() {
                 entry.fail_waiters(error);
@@ -447,7 +464,9 @@ impl SubscriptionRouter {
                 continue;
             }
             // A channel that was never active can't have missed messages.
-            is_connected &= !entry.was_subscribed;
+            if entry.was_subscribed {
+                is_connected = false;
+            }
             if server.is_some_and(|server| server.connection.is_some() && !server.is_connected) {
                 entry.fail_waiters(&StoreError::unavailable("subscriber connection is down"));
             }
@@ -458,7 +477,7 @@ impl SubscriptionRouter {
             self.is_connected = true;
             self.event_sender.send(ListenEvent::Connected);
         } else if !is_connected && self.is_connected {
-            self.report_disconnected(self.why.clone());
+            self.report_disconnected(self.disconnect_reason.clone());
         }
     }
 
@@ -467,42 +486,47 @@ impl SubscriptionRouter {
         let unwanted: Vec<_> =
             self.channels.extract_if(.., |_, entry| !entry.is_wanted()).collect();
         for (channel, entry) in unwanted {
-            self.unsubscribe(entry.attempt.and(entry.server_id), channel);
+            if entry.attempt.is_some() {
+                self.unsubscribe(entry.server_id, channel);
+            }
         }
     }
 
     fn reroute(&mut self) {
-        let mut left = Vec::new();
-        let mut is_lost = false;
+        let mut moved_channels = Vec::new();
+        let mut has_unrouted_channel = false;
         let mode = *self.mode.borrow();
+        let server_id = |route: &Route| ServerId { route_id: route.id, mode };
         for (channel, entry) in &mut self.channels {
-            let route = self.routes.route(channel).map(|(number, client)| ((number, mode), client));
-            let id = route.as_ref().map(|(id, _)| *id);
+            let route = self.routes.route(channel);
+            let id = route.as_ref().map(server_id);
             if entry.server_id != id {
                 if entry.server_id.is_some() {
-                    left.push((entry.server_id, channel.clone()));
-                    self.why = Arc::from("the channel moved to another server");
+                    moved_channels.push((entry.server_id, channel.clone()));
+                    self.disconnect_reason = Arc::from("the channel moved to another server");
                 }
                 entry.reset();
                 entry.server_id = id;
             }
-            match route {
-                None => is_lost = true,
-                Some((id, client)) => {
-                    self.servers.entry(id).or_insert_with(|| {
-                        self.in_flight.push(Box::pin(async move {
-                            Completion::Opened(id, client.listen(mode.fixed()).await)
-                        }));
-                        ServerSubscription::default()
-                    });
-                }
-            }
+
+            let Some(route) = route else {
+                has_unrouted_channel = true;
+                continue;
+            };
+            let id = server_id(&route);
+            let client = route.client;
+            self.servers.entry(id).or_insert_with(|| {
+                self.in_flight.push(Box::pin(async move {
+                    Completion::Opened { id, result: client.listen(mode.fixed()).await }
+                }));
+                ServerSubscription::default()
+            });
         }
 
-        for (was, channel) in left {
-            self.unsubscribe(was, channel);
+        for (old_server, channel) in moved_channels {
+            self.unsubscribe(old_server, channel);
         }
-        if is_lost {
+        if has_unrouted_channel {
             self.handle_failure(&StoreError::unavailable("no server is available for the channel"));
         }
     }
@@ -512,7 +536,7 @@ impl SubscriptionRouter {
         for (channel, entry) in &mut self.channels {
             let attempt = self.last_attempt + 1;
             if entry.attempt.is_none()
-                && let Some(completion) = request(&self.servers, channel, entry, attempt)
+                && let Some(completion) = send_subscribe(&self.servers, channel, entry, attempt)
             {
                 entry.attempt = Some(attempt);
                 self.last_attempt = attempt;

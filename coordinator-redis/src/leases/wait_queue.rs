@@ -8,7 +8,7 @@ use coordinator_backend_kit::StoreError;
 use coordinator_core::{Claim, ErrorKind};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{CANCEL_WAIT, LeaseKeys, WAIT, refreshed};
+use super::{CANCEL_WAIT, LeaseKeys, WAIT, parse_refresh};
 use crate::batcher::{BATCH_INTERVAL, Batcher, Request};
 use crate::connections::Connections;
 use crate::notifier::{NotificationTopic, TURN};
@@ -40,7 +40,7 @@ pub(super) struct WaiterGuard {
     connections: Arc<Connections>,
     lease_keys: LeaseKeys,
     ticket: Bytes,
-    left: bool,
+    has_left_queue: bool,
 }
 
 /// The result of polling the queue.
@@ -68,7 +68,7 @@ impl WaiterGuard {
             connections: connections.clone(),
             lease_keys: LeaseKeys::of(connections, &claim.key),
             ticket: ticket.into(),
-            left: false,
+            has_left_queue: false,
         };
         let poll_interval = MIN_POLL_INTERVAL.max(claim.ttl / 2);
         let refresh = guard.refresh_request(claim, poll_interval);
@@ -96,7 +96,7 @@ impl WaiterGuard {
                 () = stay_queued(&requests.refreshes, &refresh, duration, poll_interval) => {}
             }
         }
-        guard.left = true;
+        guard.has_left_queue = true;
         Ok(())
     }
 
@@ -142,14 +142,14 @@ async fn stay_queued(
         let Some(Ok(reply)) = refreshes.run(refresh.clone(), deadline).await else {
             return;
         };
-        free_in = refreshed(&reply).ok().and_then(|holder| holder.free_in).unwrap_or_default();
+        free_in = parse_refresh(&reply).ok().and_then(|holder| holder.free_in).unwrap_or_default();
     }
     sleep(free_in).await;
 }
 
 impl Drop for WaiterGuard {
     fn drop(&mut self) {
-        if self.left {
+        if self.has_left_queue {
             return;
         }
         let connections = self.connections.clone();

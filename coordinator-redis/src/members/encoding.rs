@@ -78,7 +78,8 @@ fn read_profile(text: &[u8]) -> Result<Profile, StoreError> {
     for keyspace in keyspaces {
         profile.keyspaces.insert(Keyspace::from(utf8(keyspace)?));
     }
-    for [key, value] in metadata.as_chunks().0 {
+    let (pairs, _) = metadata.as_chunks();
+    for [key, value] in pairs {
         profile.metadata.insert(utf8(key)?.to_owned(), utf8(value)?.to_owned());
     }
     Ok(profile)
@@ -87,7 +88,8 @@ fn read_profile(text: &[u8]) -> Result<Profile, StoreError> {
 fn read_report(text: &[u8]) -> Result<Report, StoreError> {
     let fields = parse_netstrings(text).ok_or_else(|| unreadable(text))?;
     let mut report = Report::new();
-    for [keyspace, seen, draining] in fields.as_chunks().0 {
+    let (entries, _) = fields.as_chunks();
+    for [keyspace, seen, draining] in entries {
         let reported =
             KeyspaceReport { seen: Epoch::new(number(seen)?), draining: read_shards(draining)? };
         report.insert(Keyspace::from(utf8(keyspace)?), reported);
@@ -105,7 +107,7 @@ fn read_shards(text: &[u8]) -> Result<BTreeSet<ShardId>, StoreError> {
 /// The raw data for one incarnation, gathered from several keys. Times are in microseconds on the
 /// server clock.
 #[derive(Debug)]
-struct Parts<'a> {
+struct RawMember<'a> {
     incarnation_id: &'a [u8],
     record: &'a [u8],
     expires: u64,
@@ -114,7 +116,7 @@ struct Parts<'a> {
     now: u64,
 }
 
-impl Parts<'_> {
+impl RawMember<'_> {
     /// Returns the member and its expiry or end time. The durations in its state are left at zero
     /// for `KnownMembers` to fill in.
     fn member(&self) -> Result<(Member, u64), StoreError> {
@@ -122,7 +124,8 @@ impl Parts<'_> {
             .split_once(':')
             .ok_or_else(|| unreadable(self.incarnation_id))?;
         let record: Vec<&str> = utf8(self.record)?.split(' ').collect();
-        let [instance, fixed, evicted, beat, ttl, ended, reason, flaps] = record.as_slice() else {
+        let [instance, fixed, evicted, beat, ttl, ended_at, reason, flaps] = record.as_slice()
+        else {
             return Err(unreadable(self.record));
         };
         let instance: Instance = instance.parse().map_err(|_| unreadable(self.record))?;
@@ -132,8 +135,8 @@ impl Parts<'_> {
         let mut member = Member::new(MemberId::from(id), incarnation, instance, ttl);
         member.fixed = *fixed == "1";
         member.beat = number(beat.as_bytes())?;
-        let ended: u64 = number(ended.as_bytes())?;
-        member.state = if ended > 0 {
+        let ended_at: u64 = number(ended_at.as_bytes())?;
+        member.state = if ended_at > 0 {
             MemberState::Ended {
                 ago: Duration::ZERO,
                 reason: end_reason(reason)?,
@@ -146,7 +149,7 @@ impl Parts<'_> {
         };
         member.profile = read_profile(self.profile)?;
         member.report = read_report(self.report)?;
-        Ok((member, ended.max(self.expires)))
+        Ok((member, ended_at.max(self.expires)))
     }
 }
 
@@ -162,18 +165,18 @@ fn end_reason(reason: &str) -> Result<EndReason, StoreError> {
 
 /// Parses one incarnation's ID, record, expiry, profile and report.
 fn read_entry(now: u64, entry: &Value) -> Result<(Member, u64), StoreError> {
-    let [name, record, expires, profile, report] = entry.list()? else {
+    let [incarnation_id, record, expires, profile, report] = entry.list()? else {
         return Err(StoreError::unreadable("incomplete member entry"));
     };
-    let parts = Parts {
-        incarnation_id: name.bytes()?,
+    let raw = RawMember {
+        incarnation_id: incarnation_id.bytes()?,
         record: record.bytes()?,
         expires: expires.number()?,
         profile: profile.bytes()?,
         report: report.bytes()?,
         now,
     };
-    parts.member()
+    raw.member()
 }
 
 /// Converts a flat field/value list to a map.
@@ -187,10 +190,10 @@ fn pairs(reply: &Value) -> Result<BTreeMap<&[u8], &Value>, StoreError> {
 
 /// Looks up an incarnation's value, defaulting to empty.
 fn text_of<'a>(
-    reported: &BTreeMap<&[u8], &'a Value>,
+    values: &BTreeMap<&[u8], &'a Value>,
     incarnation_id: &[u8],
 ) -> Result<&'a [u8], StoreError> {
-    reported.get(incarnation_id).map_or(Ok(&[]), |text| text.bytes().map(AsRef::as_ref))
+    values.get(incarnation_id).map_or(Ok(&[]), |text| text.bytes().map(AsRef::as_ref))
 }
 
 /// Parses a group update built by `lua/lib/group_update.lua`.
@@ -222,24 +225,24 @@ pub(crate) fn parse_update(reply: &Value) -> Result<GroupNews, StoreError> {
 
 /// Parses a full group snapshot.
 fn read_all(now: u64, reply: &Value) -> Result<Vec<(Member, u64)>, StoreError> {
-    let [entries, expiry, profiles, reported] = reply.list()? else {
+    let [records, expiry, profiles, reports] = reply.list()? else {
         return Err(StoreError::unreadable("incomplete group snapshot"));
     };
     let expiry = pairs(expiry)?;
     let profiles = pairs(profiles)?;
-    let reported = pairs(reported)?;
+    let reports = pairs(reports)?;
 
     let mut members = Vec::new();
-    for (incarnation_id, record) in pairs(entries)? {
-        let parts = Parts {
+    for (incarnation_id, record) in pairs(records)? {
+        let raw = RawMember {
             incarnation_id,
             record: record.bytes()?,
             expires: expiry.get(incarnation_id).map_or(Ok(0), |expires| expires.number())?,
             profile: text_of(&profiles, incarnation_id)?,
-            report: text_of(&reported, incarnation_id)?,
+            report: text_of(&reports, incarnation_id)?,
             now,
         };
-        members.push(parts.member()?);
+        members.push(raw.member()?);
     }
     Ok(members)
 }

@@ -32,7 +32,7 @@ pub(in crate::bus) struct LogFeed {
     /// Each topic's notice channel and reader, sorted by topic name.
     readers: Vec<(Bytes, StreamReader)>,
     ready: VecDeque<FeedEvent>,
-    reading: Option<Reading>,
+    read_task: Option<ReadTask>,
     /// Earliest time to retry a failed read.
     retry_at: Instant,
     /// When to read the logs even if no notice has arrived.
@@ -42,7 +42,7 @@ pub(in crate::bus) struct LogFeed {
 }
 
 /// A task that reads pages. Each result is paired with its reader's index.
-type Reading = JoinHandle<Vec<(usize, Result<Page, StoreError>)>>;
+type ReadTask = JoinHandle<Vec<(usize, Result<Page, StoreError>)>>;
 
 impl LogFeed {
     /// Subscribes to notices before looking up the start position, so that no entry is missed. If
@@ -58,9 +58,11 @@ impl LogFeed {
         let channels: Vec<Bytes> = topics.iter().map(|topic| log.channel(topic)).collect();
         let subscribed: BTreeSet<Bytes> = channels.iter().cloned().collect();
         let inbox = Arc::new(StreamInbox::new(subscribed.clone()));
-        let added = inbox.clone();
-        let router = router.clone();
-        let on_ready = Box::new(move || router.add(&added));
+        let on_ready = Box::new({
+            let inbox = inbox.clone();
+            let router = router.clone();
+            move || router.add(&inbox)
+        });
         let subscription = pubsub.listen(subscribed, on_ready).await?;
 
         let readers: Vec<StreamReader> = match start {
@@ -78,7 +80,7 @@ impl LogFeed {
             log: log.clone(),
             readers: channels.into_iter().zip(readers).collect(),
             ready: VecDeque::new(),
-            reading: None,
+            read_task: None,
             retry_at: Instant::now(),
             poll_at: Instant::now() + POLL_INTERVAL,
             inbox,
@@ -90,14 +92,15 @@ impl LogFeed {
     /// the subscriber is slow.
     fn take_notices(&mut self) {
         // Wait for the in-flight read, which may return earlier entries.
-        if self.reading.is_some() {
+        if self.read_task.is_some() {
             return;
         }
         while self.ready.is_empty() {
             let Some((channel, notice)) = self.inbox.next_notice() else {
                 break;
             };
-            let index = self.readers.iter().position(|(known, _)| *known == channel);
+            let index =
+                self.readers.iter().position(|(reader_channel, _)| *reader_channel == channel);
             if let Some(index) = index {
                 self.apply(index, |reader, emit| reader.handle_notice(&notice, emit));
             }
@@ -152,7 +155,7 @@ impl LogFeed {
     }
 
     /// Starts reading the logs that have unread entries.
-    fn read(&mut self) {
+    fn start_read(&mut self) {
         let mut reads = Vec::new();
         for (index, (_, reader)) in self.readers.iter_mut().enumerate() {
             if !reader.is_behind() {
@@ -164,14 +167,14 @@ impl LogFeed {
             let from = reader.position.id;
             reads.push(async move { (index, log.read(&topic, from).await) });
         }
-        self.reading = Some(tokio::spawn(join_all(reads)));
+        self.read_task = Some(tokio::spawn(join_all(reads)));
         self.poll_at = Instant::now() + POLL_INTERVAL;
     }
 
     fn handle_pages(&mut self, pages: Vec<(usize, Result<Page, StoreError>)>) {
         for (index, page) in pages {
             match page {
-                Ok(page) => self.apply(index, |reader, emit| reader.read(&page, emit)),
+                Ok(page) => self.apply(index, |reader, emit| reader.handle_page(&page, emit)),
                 Err(error) => {
                     tracing::debug!(?error, "cannot read durable log; retrying");
                     self.retry_at = Instant::now() + RETRY_DELAY;
@@ -193,10 +196,10 @@ impl LogFeed {
     /// Waits until an event may be ready. Cancel safe because reads run in their own task.
     pub(in crate::bus) async fn wait(&mut self) {
         let is_behind = self.readers.iter().any(|(_, reader)| reader.is_behind());
-        if let Some(reading) = &mut self.reading {
+        if let Some(read_task) = &mut self.read_task {
             tokio::select! {
-                pages = reading => {
-                    self.reading = None;
+                pages = read_task => {
+                    self.read_task = None;
                     match pages {
                         Ok(pages) => self.handle_pages(pages),
                         Err(error) => {
@@ -218,7 +221,7 @@ impl LogFeed {
             if !is_behind {
                 self.set_all_behind();
             }
-            return self.read();
+            return self.start_read();
         }
         tokio::select! {
             () = self.inbox.notified() => {}
@@ -244,8 +247,8 @@ async fn start_positions(
 
 impl Drop for LogFeed {
     fn drop(&mut self) {
-        if let Some(reading) = &self.reading {
-            reading.abort();
+        if let Some(read_task) = &self.read_task {
+            read_task.abort();
         }
     }
 }

@@ -113,8 +113,8 @@ impl LogRouter {
 
 impl MessageHandler for LogRouter {
     fn message(&self, channel: &Bytes, payload: Bytes) {
-        let all = self.inboxes.lock();
-        let mut inboxes = all.of(channel).peekable();
+        let by_channel = self.inboxes.lock();
+        let mut inboxes = by_channel.of(channel).peekable();
         if inboxes.peek().is_none() {
             return;
         }

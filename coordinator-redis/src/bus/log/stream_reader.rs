@@ -70,11 +70,12 @@ impl StreamReader {
     ) {
         // The notice may be from a different database, so use only its ID and read the entry
         // ourselves.
-        if !std::mem::replace(&mut self.has_position, true) {
+        if !self.has_position {
+            self.has_position = true;
             self.position.id = notice.entry.id;
         }
         if self.can_deliver(notice) {
-            self.entry(&notice.entry, emit);
+            self.deliver(&notice.entry, emit);
         } else {
             self.behind = true;
         }
@@ -90,32 +91,38 @@ impl StreamReader {
     }
 
     /// Handles the result of a read.
-    pub(super) fn read(&mut self, page: &Page, emit: &mut dyn FnMut(&LogPosition, ReadEvent)) {
+    pub(super) fn handle_page(
+        &mut self,
+        page: &Page,
+        emit: &mut dyn FnMut(&LogPosition, ReadEvent),
+    ) {
         if page.entries.iter().any(|entry| self.repeats_a_number(entry)) {
             self.position.identity = Some(page.identity.clone());
             return self.rewind(emit);
         }
-        let known = self.position.identity.replace(page.identity.clone());
-        if let Some(known) = known.filter(|known| *known != page.identity) {
-            if !self.is_continued_in(page, &known) {
+        let old_identity = self.position.identity.replace(page.identity.clone());
+        if let Some(old_identity) = old_identity
+            && old_identity != page.identity
+        {
+            if !self.is_continued_in(page, &old_identity) {
                 return self.rewind(emit);
             }
             emit(&self.position, ReadEvent::Gap(self.reset_gap()));
         }
 
         for entry in &page.entries {
-            self.missing(entry.first.saturating_sub(1), emit);
-            self.entry(entry, emit);
+            self.report_missing(entry.first.saturating_sub(1), emit);
+            self.deliver(entry, emit);
         }
-        if page.more {
+        if page.has_more {
             self.behind = true;
         } else {
-            self.missing(page.last, emit);
+            self.report_missing(page.last, emit);
         }
     }
 
     /// Reports any unread messages up to and including `up_to` as missing.
-    fn missing(&mut self, up_to: u64, emit: &mut dyn FnMut(&LogPosition, ReadEvent)) {
+    fn report_missing(&mut self, up_to: u64, emit: &mut dyn FnMut(&LogPosition, ReadEvent)) {
         let before = self.position.clone();
         let last = *self.position.number.get_or_insert(up_to);
         if last >= up_to {
@@ -127,7 +134,7 @@ impl StreamReader {
     }
 
     /// Delivers an entry's messages, skipping duplicates.
-    fn entry(&mut self, entry: &Entry, emit: &mut dyn FnMut(&LogPosition, ReadEvent)) {
+    fn deliver(&mut self, entry: &Entry, emit: &mut dyn FnMut(&LogPosition, ReadEvent)) {
         let mut number = entry.first;
         let mut read = || -> Result<(), FrameError> {
             let mut unpacker = Unpacker::new(entry.packet.clone())?;
@@ -159,14 +166,14 @@ impl StreamReader {
     /// Returns whether the log survived a restart or failover up to our position, making a rewind
     /// unnecessary. This is the case if the log's creation time is unchanged and `page` still
     /// contains the last message we read.
-    fn is_continued_in(&self, page: &Page, known: &str) -> bool {
+    fn is_continued_in(&self, page: &Page, old_identity: &str) -> bool {
         let birth = |identity: &str| identity.rsplit_once('/').map(|(_, birth)| birth.to_owned());
         let mut entries = page.entries.iter();
         let (Some(entry), Some(number)) = (entries.next(), self.position.number) else {
             return false;
         };
         let end = entries.next().map_or(page.last, |next| next.first.saturating_sub(1));
-        birth(known) == birth(&page.identity)
+        birth(old_identity) == birth(&page.identity)
             && entry.id == self.position.id
             && (entry.first..=end).contains(&number)
     }
@@ -222,7 +229,7 @@ mod tests {
     }
 
     fn page(identity: &str, last: u64, entries: Vec<Entry>) -> Page {
-        Page { identity: identity.into(), last, more: false, entries }
+        Page { identity: identity.into(), last, has_more: false, entries }
     }
 
     /// Returns a reader that is caught up through message `number`.
@@ -263,7 +270,7 @@ mod tests {
         assert!(reader.is_behind());
         let read = page("a", 8, vec![entry(7, 1), entry(8, 1)]);
         reader.begin_read();
-        assert_eq!(events(|to| reader.read(&read, to)), [7, 8]);
+        assert_eq!(events(|to| reader.handle_page(&read, to)), [7, 8]);
     }
 
     /// U14: deleted messages are reported with an exact count, whether in the middle or at the end.
@@ -271,10 +278,10 @@ mod tests {
     fn missing_messages_are_counted() {
         let mut reader = at(3);
         let read = page("a", 9, vec![entry(6, 2)]);
-        assert_eq!(events(|to| reader.read(&read, to)), [-2, 6, 7, -2]);
+        assert_eq!(events(|to| reader.handle_page(&read, to)), [-2, 6, 7, -2]);
         assert_eq!(events(|to| reader.handle_notice(&notice("a", entry(10, 1)), to)), [10]);
         let mut oldest = StreamReader::new(Topic::new("t"), LogPosition::default());
-        assert_eq!(events(|to| oldest.read(&read, to)), [6, 7, -2]);
+        assert_eq!(events(|to| oldest.handle_page(&read, to)), [6, 7, -2]);
     }
 
     /// U2: a retried publish is stored twice but delivered once.
@@ -283,7 +290,7 @@ mod tests {
         let mut reader = at(0);
         let again = Entry { id: id(3), first: 3, packet: entry(1, 2).packet };
         let read = page("a", 4, vec![entry(1, 2), again]);
-        assert_eq!(events(|to| reader.read(&read, to)), [1, 2]);
+        assert_eq!(events(|to| reader.handle_page(&read, to)), [1, 2]);
         assert_eq!(reader.position.number, Some(4));
     }
 
@@ -295,11 +302,11 @@ mod tests {
         assert_eq!(events(|to| reader.handle_notice(&notice("b", entry(1, 1)), to)), [0; 0]);
         reader.begin_read();
         let read = page("b", 5, vec![entry(3, 3)]);
-        assert_eq!(events(|to| reader.read(&read, to)), [0]);
+        assert_eq!(events(|to| reader.handle_page(&read, to)), [0]);
         assert!(reader.is_behind() && reader.position.number.is_none());
         assert_eq!(reader.position.id, id(4).before(60_000));
         reader.begin_read();
-        assert_eq!(events(|to| reader.read(&read, to)), [5]);
+        assert_eq!(events(|to| reader.handle_page(&read, to)), [5]);
     }
 
     /// U20: entries older than the first notice are not delivered.
@@ -312,7 +319,7 @@ mod tests {
         assert!(reader.is_behind() && reader.position.id == id(7));
         reader.begin_read();
         let read = page("a", 8, vec![entry(7, 2)]);
-        assert_eq!(events(|to| reader.read(&read, to)), [7, 8]);
+        assert_eq!(events(|to| reader.handle_page(&read, to)), [7, 8]);
         assert_eq!(events(|to| reader.handle_notice(&notice("a", entry(9, 1)), to)), [9]);
     }
 
@@ -326,9 +333,9 @@ mod tests {
         assert!(reader.is_behind());
         reader.begin_read();
         let read = page("a", 5, vec![later(4, 1), later(5, 1)]);
-        assert_eq!(events(|to| reader.read(&read, to)), [0]);
+        assert_eq!(events(|to| reader.handle_page(&read, to)), [0]);
         reader.begin_read();
-        assert_eq!(events(|to| reader.read(&read, to)), [4, 5]);
+        assert_eq!(events(|to| reader.handle_page(&read, to)), [4, 5]);
     }
 
     /// U15: if the identity changed but the last message read is still there, the reader resumes
@@ -344,12 +351,12 @@ mod tests {
         let reader_at = |position| StreamReader::new(Topic::new("t"), position);
         let whole = kept(5, vec![entry(2, 2), entry(4, 2)]);
         let mut reader = reader_at(position(3, id(2)));
-        assert_eq!(events(|to| reader.read(&whole, to)), [0, 4, 5]);
+        assert_eq!(events(|to| reader.handle_page(&whole, to)), [0, 4, 5]);
         assert_eq!(reader.position.identity.as_deref(), Some("new/1"));
         // The position is in the middle of an entry.
         let mut reader = reader_at(position(4, id(4)));
         let tail = kept(5, vec![entry(4, 2)]);
-        assert_eq!(events(|to| reader.read(&tail, to)), [0, 5]);
+        assert_eq!(events(|to| reader.handle_page(&tail, to)), [0, 5]);
         // In each case, the last message read was lost or the log was recreated.
         for page in [
             kept(5, vec![entry(2, 1), entry(3, 3)]),
@@ -359,7 +366,7 @@ mod tests {
             Page { identity: "new/2".into(), ..whole },
         ] {
             let mut reader = reader_at(position(3, id(2)));
-            assert_eq!(events(|to| reader.read(&page, to)), [0]);
+            assert_eq!(events(|to| reader.handle_page(&page, to)), [0]);
             assert_eq!(reader.position.number, None, "{page:?}");
         }
     }
@@ -370,6 +377,6 @@ mod tests {
         let mut bad = entry(1, 1);
         bad.packet = Bytes::from_static(b"\xff");
         let read = page("a", 2, vec![bad, entry(2, 1)]);
-        assert_eq!(events(|to| reader.read(&read, to)), [1_000, 2]);
+        assert_eq!(events(|to| reader.handle_page(&read, to)), [1_000, 2]);
     }
 }

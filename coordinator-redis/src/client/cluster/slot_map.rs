@@ -8,6 +8,7 @@ use coordinator_backend_kit::StoreError;
 use coordinator_core::ErrorKind;
 
 use super::slots::SLOT_COUNT;
+use crate::client::subscription_router::Route;
 use crate::client::{Client, ClientFactory, ServerKind};
 use crate::endpoint::Host;
 use crate::error::ConnectError;
@@ -37,8 +38,8 @@ struct SlotRange {
 impl ClusterView {
     pub(super) async fn of(host: &Host, node: &dyn Client) -> Result<Self, ConnectError> {
         node.ensure_connected().await?;
-        let queried = node.query(&[&["CLUSTER", "INFO"], &["CLUSTER", "SLOTS"]]).await;
-        match queried.and_then(|results| Self::read(host, &results)) {
+        let replies = node.query(&[&["CLUSTER", "INFO"], &["CLUSTER", "SLOTS"]]).await;
+        match replies.and_then(|results| Self::read(host, &results)) {
             Err(error) if error.kind() == ErrorKind::Rejected && is_sentinel(node).await => {
                 Err(ConnectError::sentinel(&node.address()))
             }
@@ -48,10 +49,10 @@ impl ClusterView {
 
     fn read(queried: &Host, results: &[Value]) -> Result<Self, StoreError> {
         let info = part(results, 0)?.text()?;
-        let line = |name: &str| {
+        let field = |name: &str| {
             info.lines()
                 .filter_map(|line| line.split_once(':'))
-                .find(|(known, _)| *known == name)
+                .find(|(key, _)| *key == name)
                 .map(|(_, value)| value)
                 .unwrap_or_default()
         };
@@ -61,15 +62,15 @@ impl ClusterView {
             .map(|range| Self::range(queried, range.list()?))
             .collect::<Result<_, _>>()?;
         Ok(Self {
-            epoch: line("cluster_current_epoch").parse().unwrap_or_default(),
+            epoch: field("cluster_current_epoch").parse().unwrap_or_default(),
             summary: format!(
                 "{queried} reports cluster_state:{}, cluster_slots_assigned:{}, \
                  cluster_slots_ok:{}",
-                line("cluster_state"),
-                line("cluster_slots_assigned"),
-                line("cluster_slots_ok"),
+                field("cluster_state"),
+                field("cluster_slots_assigned"),
+                field("cluster_slots_ok"),
             ),
-            is_healthy: line("cluster_state") == "ok",
+            is_healthy: field("cluster_state") == "ok",
             ranges,
         })
     }
@@ -116,7 +117,7 @@ pub(super) struct SlotMap {
     /// The owner of each slot, indexed by slot number.
     owners: Vec<Option<Host>>,
     /// Nodes that own slots or have been queried, each with a unique ID.
-    nodes: BTreeMap<Host, (u64, Arc<dyn Client>)>,
+    nodes: BTreeMap<Host, Route>,
     last_id: u64,
     /// Whether the last refresh found a healthy node.
     pub(super) is_healthy: bool,
@@ -140,20 +141,20 @@ impl SlotMap {
     }
 
     /// Returns the ID and client of `host`, creating them if necessary.
-    fn node_at(&mut self, host: &Host) -> Result<(u64, Arc<dyn Client>), ConnectError> {
+    fn node_at(&mut self, host: &Host) -> Result<Route, ConnectError> {
         if let Some(node) = self.nodes.get(host) {
             return Ok(node.clone());
         }
         self.last_id += 1;
         let client = self.factory.client(host, ServerKind::Node)?;
-        let node = (self.last_id, client);
+        let node = Route { id: self.last_id, client };
         self.nodes.insert(host.clone(), node.clone());
         Ok(node)
     }
 
     /// Returns the client for `host`, creating it if necessary.
     pub(super) fn client(&mut self, host: &Host) -> Result<Arc<dyn Client>, ConnectError> {
-        self.node_at(host).map(|(_, client)| client)
+        self.node_at(host).map(|node| node.client)
     }
 
     /// Returns the address of the node that owns `slot`.
@@ -162,7 +163,7 @@ impl SlotMap {
     }
 
     /// Returns the ID and client of the node that owns `slot`.
-    pub(super) fn node(&mut self, slot: u16) -> Option<(u64, Arc<dyn Client>)> {
+    pub(super) fn node(&mut self, slot: u16) -> Option<Route> {
         let host = self.owner(slot)?;
         self.node_at(&host).ok()
     }
@@ -198,6 +199,7 @@ impl SlotMap {
             .owners
             .chunk_by(|one, next| one == next)
             .filter_map(|range| range.first()?.as_ref());
+
         let mut hosts = rotate(owners.collect(), max_count.div_ceil(2));
         let others = self.nodes.keys().chain(seeds).filter(|host| !hosts.contains(host));
         let others = rotate(others.collect(), max_count - hosts.len());

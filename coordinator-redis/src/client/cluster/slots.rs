@@ -20,11 +20,14 @@ fn hash_tag(key: &[u8]) -> &[u8] {
 
 /// Computes CRC-16/XMODEM (polynomial 0x1021, initial value 0).
 fn crc16(text: &[u8]) -> u16 {
-    text.iter().fold(0, |crc, byte| {
-        (0..8).fold(crc ^ (u16::from(*byte) << 8), |crc, _| {
-            (crc << 1) ^ if crc & 0x8000 == 0 { 0 } else { 0x1021 }
-        })
-    })
+    let mut crc = 0;
+    for byte in text {
+        crc ^= u16::from(*byte) << 8;
+        for _ in 0..8 {
+            crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
+        }
+    }
+    crc
 }
 
 #[cfg(test)]

@@ -77,21 +77,21 @@ pub(super) fn from_endpoint(
 
 /// Builds the configuration for one server from a user-supplied client's settings.
 pub(super) fn from_application(
-    theirs: &Config,
+    user_config: &Config,
     address: &Host,
     kind: ServerKind,
 ) -> Result<Config, ConnectError> {
     let mut config = Config {
-        server: match known(&theirs.server, address) {
+        server: match find_server(&user_config.server, address) {
             Some(server) => ServerConfig::Centralized { server },
             None => server(address)?,
         },
         version: RespVersion::RESP3,
         fail_fast: true,
-        ..theirs.clone()
+        ..user_config.clone()
     };
     if kind == ServerKind::Sentinel
-        && let ServerConfig::Sentinel { username, password, .. } = &theirs.server
+        && let ServerConfig::Sentinel { username, password, .. } = &user_config.server
     {
         config.username.clone_from(username);
         config.password.clone_from(password);
@@ -101,8 +101,8 @@ pub(super) fn from_application(
 }
 
 /// Finds the user's own entry for a server, which may override the TLS server name.
-fn known(theirs: &ServerConfig, address: &Host) -> Option<Server> {
-    theirs.hosts().into_iter().find(|server| host(server) == *address)
+fn find_server(servers: &ServerConfig, address: &Host) -> Option<Server> {
+    servers.hosts().into_iter().find(|server| host(server) == *address)
 }
 
 fn host(server: &Server) -> Host {
@@ -111,8 +111,8 @@ fn host(server: &Server) -> Host {
 }
 
 /// Derives the endpoint from a user-supplied client's configuration.
-pub(super) fn endpoint(theirs: &Config) -> Result<Endpoint, ConnectError> {
-    let topology = match &theirs.server {
+pub(super) fn endpoint(user_config: &Config) -> Result<Endpoint, ConnectError> {
+    let topology = match &user_config.server {
         ServerConfig::Centralized { .. } => Topology::Server,
         ServerConfig::Clustered { .. } => Topology::Cluster,
         ServerConfig::Sentinel { service_name, .. } => {
@@ -124,10 +124,10 @@ pub(super) fn endpoint(theirs: &Config) -> Result<Endpoint, ConnectError> {
     Ok(Endpoint {
         topology,
         tls: None,
-        hosts: theirs.server.hosts().iter().map(host).collect(),
-        login: Login { user: theirs.username.clone(), password: theirs.password.clone() },
+        hosts: user_config.server.hosts().iter().map(host).collect(),
+        login: Login { user: user_config.username.clone(), password: user_config.password.clone() },
         password_files: PasswordFiles::default(),
-        database: theirs.database.unwrap_or_default().into(),
+        database: user_config.database.unwrap_or_default().into(),
     })
 }
 

@@ -56,15 +56,15 @@ impl Drop for Driver {
 }
 
 impl Connection {
-    /// Connects with the given response timeout. Buffers up to `waiting` pub/sub messages, dropping
-    /// the oldest on overflow. Cancel safe.
+    /// Connects with the given response timeout. Buffers up to `capacity` pub/sub messages,
+    /// dropping the oldest on overflow. Cancel safe.
     pub(super) async fn connect(
         options: &ConnectOptions,
         timeout: Duration,
-        waiting: usize,
+        capacity: usize,
     ) -> Result<Self, Error> {
         let performance = PerformanceConfig {
-            broadcast_channel_capacity: waiting,
+            broadcast_channel_capacity: capacity,
             ..PerformanceConfig::default()
         };
         let config = options.config.clone();
@@ -72,13 +72,13 @@ impl Connection {
         let client = Client::new(config, Some(performance), Some(connection), None);
 
         // Subscribe first, so that we don't miss the connect event.
-        let mut up = client.reconnect_rx();
+        let mut connected = client.reconnect_rx();
         let mut task = client.connect();
         let driver = Driver(task.abort_handle());
         let outcome = async {
             tokio::select! {
                 biased;
-                up = up.recv() => up.map(drop).map_err(|_| closed()),
+                event = connected.recv() => event.map(drop).map_err(|_| closed()),
                 ended = &mut task => match ended {
                     Ok(Err(error)) => Err(error),
                     Ok(Ok(())) | Err(_) => Err(closed()),
@@ -90,11 +90,11 @@ impl Connection {
             .map_err(|_| Error::new(ErrorKind::Timeout, options.timeout_message()))?
             .map_err(without_arguments)?;
 
-        let (ends, ended) = watch::channel(false);
+        let (ended_sender, ended) = watch::channel(false);
         tokio::spawn(async move {
             let end = task.await;
             tracing::debug!(?end, "connection closed");
-            ends.send_replace(true);
+            ended_sender.send_replace(true);
         });
         Ok(Self {
             client,
@@ -188,7 +188,8 @@ impl Connection {
             let mut words = command.into_iter();
             let name = Str::from_inner(words.next().unwrap_or_default())
                 .map_err(|_| Error::new(ErrorKind::InvalidCommand, "command name is not UTF-8"))?;
-            let command = CustomCommand::new(name, ClusterHash::Random, false);
+            let is_blocking = false;
+            let command = CustomCommand::new(name, ClusterHash::Random, is_blocking);
             let words: Vec<fred::types::Value> = words.map(Into::into).collect();
             self.client.custom_raw(command, words).await
         })

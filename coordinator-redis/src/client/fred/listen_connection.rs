@@ -62,7 +62,7 @@ pub(super) async fn connect(
 }
 
 impl MessageStream for Stream {
-    async fn forward(&mut self, to: &EventSender) -> Result<(), StoreError> {
+    async fn forward(&mut self, events: &EventSender) -> Result<(), StoreError> {
         let received = tokio::select! {
             biased;
             received = self.messages.recv() => received,
@@ -75,12 +75,12 @@ impl MessageStream for Stream {
         };
         let first = received.ok_or_else(|| StoreError::unavailable("connection closed"))?;
 
-        // Only `to` has a size limit. Awaiting each message would move fewer per turn than `fred`
-        // parses, so the backlog could grow forever.
+        // Only `events` has a size limit. Awaiting each message would move fewer per turn than
+        // `fred` parses, so the backlog could grow forever.
         let backlog = (0..self.messages.len()).map_while(|_| self.messages.try_recv().ok());
         for message in std::iter::once(first).chain(backlog) {
             let Some(message) = message else {
-                to.report_overflow();
+                events.report_overflow();
                 continue;
             };
             let payload = match message.value {
@@ -90,7 +90,7 @@ impl MessageStream for Stream {
                 _ => continue,
             };
             let channel = message.channel.into_inner();
-            to.send(ListenEvent::Message { channel, payload });
+            events.send(ListenEvent::Message { channel, payload });
         }
         Ok(())
     }
@@ -121,7 +121,8 @@ impl SubscriptionSink for Sink {
         let is_redirected = Redirect::of(&result).is_some();
         result.map_err(|error| {
             let is_error_reply = is_redirected || error.kind() == ErrorKind::Rejected;
-            if is_denied(&error) || (is_error_reply && self.mode == PubSubMode::Sharded) {
+            let is_sharded_refusal = is_error_reply && self.mode == PubSubMode::Sharded;
+            if is_denied(&error) || is_sharded_refusal {
                 SubscribeError::Refused(error)
             } else {
                 SubscribeError::Broken(error)
@@ -196,10 +197,11 @@ impl Sink {
     /// goes unnoticed.
     async fn check_count(&self, channels: usize) -> Result<(), StoreError> {
         let reply = command(&self.connection, vec!["CLIENT".into(), "INFO".into()]).await?;
-        if error_text(&reply).is_none()
-            && let Some(count) = parse_count(read(reply)?.text()?, self.mode)
-            && count != channels
-        {
+        if error_text(&reply).is_some() {
+            return Ok(());
+        }
+        let count = parse_count(read(reply)?.text()?, self.mode);
+        if count.is_some_and(|count| count != channels) {
             return Err(StoreError::unavailable(
                 "the server dropped a subscription; its slot may have moved",
             ));
@@ -210,12 +212,12 @@ impl Sink {
 
 /// Waits until the server has processed all earlier requests.
 async fn confirm(connection: &Connection, last_ping: &mut u64) -> Result<(), StoreError> {
-    let since = *last_ping + 1;
+    let first_ping = *last_ping + 1;
     loop {
         *last_ping += 1;
         let words = vec!["PING".into(), last_ping.to_string().into()];
         let reply = command(connection, words).await?;
-        if read(reply)?.number()? >= since {
+        if read(reply)?.number()? >= first_ping {
             return Ok(());
         }
     }

@@ -82,8 +82,8 @@ impl RedisConnector {
                 let settings = AsyncConnectionConfig::new().set_push_sender(push_sender);
                 let connection = self.open(self.limits.connect, settings).await?;
                 let unsubscribing = PendingUnsubscribes::default();
-                let sink = Sink::Sharded(connection, unsubscribing.clone());
-                Ok((sink, Stream::Sharded(pushes, unsubscribing)))
+                let sink = Sink::Sharded { connection, unsubscribing: unsubscribing.clone() };
+                Ok((sink, Stream::Sharded { pushes, unsubscribing }))
             }
         }
     }

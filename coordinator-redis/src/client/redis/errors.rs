@@ -10,8 +10,8 @@ use crate::store_error::is_denied;
 /// Classifies a command error.
 pub(super) fn command_error(error: RedisError) -> ClassifiedError {
     let detail = error.detail().unwrap_or_default();
-    if let Some(known) = classify(error.code().unwrap_or_default(), detail, &error) {
-        return known;
+    if let Some(classified) = classify(error.code().unwrap_or_default(), detail, &error) {
+        return classified;
     }
     match error.kind() {
         ErrorKind::Io | ErrorKind::Parse => {
@@ -28,7 +28,7 @@ pub(super) fn command_error(error: RedisError) -> ClassifiedError {
 }
 
 /// Classifies an error from a request that doesn't modify data, and so is never indeterminate.
-pub(super) fn connect_failed(error: RedisError) -> StoreError {
+pub(super) fn subscription_error(error: RedisError) -> StoreError {
     match command_error(error).error {
         error if is_denied(&error) => error,
         error => StoreError::unavailable(error.into_cause()),

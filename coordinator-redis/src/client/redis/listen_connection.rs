@@ -15,7 +15,7 @@ use redis::{PushInfo, PushKind, RedisError, Value};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::connection::request;
-use super::errors::connect_failed;
+use super::errors::subscription_error;
 use crate::client::library::{MessageStream, SubscribeError, SubscriptionSink};
 use crate::client::{EventSender, ListenEvent, PubSubMode};
 use crate::store_error::is_denied;
@@ -23,13 +23,13 @@ use crate::store_error::is_denied;
 /// The sending half.
 pub(super) enum Sink {
     Plain(PubSubSink),
-    Sharded(MultiplexedConnection, PendingUnsubscribes),
+    Sharded { connection: MultiplexedConnection, unsubscribing: PendingUnsubscribes },
 }
 
 /// The receiving half.
 pub(super) enum Stream {
     Plain(PubSubStream),
-    Sharded(UnboundedReceiver<PushInfo>, PendingUnsubscribes),
+    Sharded { pushes: UnboundedReceiver<PushInfo>, unsubscribing: PendingUnsubscribes },
 }
 
 /// Channels whose unsubscribe confirmation the stream hasn't seen yet. A channel can appear more
@@ -56,14 +56,14 @@ impl SubscriptionSink for Sink {
         match self {
             Self::Plain(sink) if subscribe => sink.subscribe(&**channel).await.map_err(failed),
             Self::Plain(sink) => sink.unsubscribe(&**channel).await.map_err(failed),
-            Self::Sharded(connection, _) if subscribe => {
+            Self::Sharded { connection, .. } if subscribe => {
                 let reply = send(connection, "SSUBSCRIBE", channel).await?;
-                confirmed(&reply, &PushKind::SSubscribe, channel)
+                check_confirmation(&reply, &PushKind::SSubscribe, channel)
             }
-            Self::Sharded(connection, unsubscribing) => {
+            Self::Sharded { connection, unsubscribing } => {
                 unsubscribing.lock().push(channel.to_vec());
                 match send(connection, "SUNSUBSCRIBE", channel).await {
-                    Ok(reply) => confirmed(&reply, &PushKind::SUnsubscribe, channel),
+                    Ok(reply) => check_confirmation(&reply, &PushKind::SUnsubscribe, channel),
                     // The slot has moved, so the subscription is already gone.
                     Err(SubscribeError::Refused(_)) => {
                         take_pending(unsubscribing, channel);
@@ -79,7 +79,7 @@ impl SubscriptionSink for Sink {
     async fn probe(&mut self, _channels: usize) -> Result<(), StoreError> {
         let reply = match self {
             Self::Plain(sink) => sink.ping::<Value>().await,
-            Self::Sharded(connection, _) => request(connection, &redis::cmd("PING")).await,
+            Self::Sharded { connection, .. } => request(connection, &redis::cmd("PING")).await,
         };
         match reply {
             Ok(Value::Push { .. }) => Err(StoreError::unavailable(UNEXPECTED_UNSUBSCRIBE)),
@@ -102,16 +102,22 @@ async fn send(
 }
 
 /// Checks that the reply matches the request.
-fn confirmed(reply: &Value, expected: &PushKind, channel: &Bytes) -> Result<(), SubscribeError> {
+fn check_confirmation(
+    reply: &Value,
+    expected: &PushKind,
+    channel: &Bytes,
+) -> Result<(), SubscribeError> {
     match reply {
-        Value::Push { kind, data } if kind == expected && first(data) == Some(channel.as_ref()) => {
+        Value::Push { kind, data }
+            if kind == expected && channel_of(data) == Some(channel.as_ref()) =>
+        {
             Ok(())
         }
         _ => Err(SubscribeError::Broken(StoreError::unavailable(UNEXPECTED_UNSUBSCRIBE))),
     }
 }
 
-fn first(data: &[Value]) -> Option<&[u8]> {
+fn channel_of(data: &[Value]) -> Option<&[u8]> {
     match data.first() {
         Some(Value::BulkString(text)) => Some(text),
         _ => None,
@@ -122,17 +128,17 @@ fn first(data: &[Value]) -> Option<&[u8]> {
 /// connection.
 fn classify(error: RedisError, mode: PubSubMode) -> SubscribeError {
     let is_error_reply = error.code().is_some();
-    match connect_failed(error) {
+    match subscription_error(error) {
         error if is_denied(&error) => SubscribeError::Refused(error),
-        other if is_error_reply && mode == PubSubMode::Sharded => SubscribeError::Refused(other),
-        other => SubscribeError::Broken(other),
+        error if is_error_reply && mode == PubSubMode::Sharded => SubscribeError::Refused(error),
+        error => SubscribeError::Broken(error),
     }
 }
 
 impl MessageStream for Stream {
-    async fn forward(&mut self, to: &EventSender) -> Result<(), StoreError> {
+    async fn forward(&mut self, events: &EventSender) -> Result<(), StoreError> {
         let (channel, payload) = self.next().await.map_err(StoreError::unavailable)?;
-        to.send(ListenEvent::Message { channel, payload });
+        events.send(ListenEvent::Message { channel, payload });
         Ok(())
     }
 }
@@ -149,7 +155,7 @@ impl Stream {
                     return Ok((channel.into(), payload));
                 }
             },
-            Self::Sharded(pushes, unsubscribing) => loop {
+            Self::Sharded { pushes, unsubscribing } => loop {
                 let PushInfo { kind, data } = pushes.recv().await.ok_or_else(closed)?;
                 match kind {
                     PushKind::SMessage => {
@@ -158,7 +164,7 @@ impl Stream {
                         }
                     }
                     PushKind::SUnsubscribe => {
-                        let channel = first(&data).unwrap_or_default();
+                        let channel = channel_of(&data).unwrap_or_default();
                         if !take_pending(unsubscribing, channel) {
                             return Err("a channel's slot moved to another node".to_owned());
                         }
@@ -202,7 +208,7 @@ mod tests {
         let (sender, pushes) = unbounded_channel();
         let unsubscribing = PendingUnsubscribes::default();
         unsubscribing.lock().extend(vec![b"left".to_vec(); 2]);
-        let mut stream = Stream::Sharded(pushes, unsubscribing);
+        let mut stream = Stream::Sharded { pushes, unsubscribing };
         for (kind, channel) in [
             (PushKind::SSubscribe, "kept"),
             (PushKind::SUnsubscribe, "left"),
@@ -223,11 +229,11 @@ mod tests {
     fn a_mismatched_reply_breaks_the_connection() {
         let reply = |kind| Value::Push { kind, data: vec![text("c"), Value::Int(1)] };
         let (expected, channel) = (PushKind::SSubscribe, Bytes::from_static(b"c"));
-        assert!(confirmed(&reply(PushKind::SSubscribe), &expected, &channel).is_ok());
+        assert!(check_confirmation(&reply(PushKind::SSubscribe), &expected, &channel).is_ok());
         let other = Bytes::from_static(b"d");
-        assert!(confirmed(&reply(PushKind::SSubscribe), &expected, &other).is_err());
+        assert!(check_confirmation(&reply(PushKind::SSubscribe), &expected, &other).is_err());
         for unexpected in [reply(PushKind::SUnsubscribe), text("PONG")] {
-            assert!(confirmed(&unexpected, &expected, &channel).is_err());
+            assert!(check_confirmation(&unexpected, &expected, &channel).is_err());
         }
     }
 }

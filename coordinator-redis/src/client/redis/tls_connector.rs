@@ -15,28 +15,31 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 pub(super) async fn connect(
-    to: &ConnectionInfo,
+    info: &ConnectionInfo,
     tls: &Arc<ClientConfig>,
     settings: AsyncConnectionConfig,
 ) -> Result<MultiplexedConnection, RedisError> {
-    let stream = stream(to, tls).await?;
+    let stream = stream(info, tls).await?;
     let (connection, driver) =
-        MultiplexedConnection::new_with_config(to.redis_settings(), stream, settings).await?;
+        MultiplexedConnection::new_with_config(info.redis_settings(), stream, settings).await?;
     // The task exits when the last clone of the connection is dropped.
     tokio::spawn(driver);
     Ok(connection)
 }
 
 pub(super) async fn connect_pubsub(
-    to: &ConnectionInfo,
+    info: &ConnectionInfo,
     tls: &Arc<ClientConfig>,
 ) -> Result<PubSub, RedisError> {
-    PubSub::new(to.redis_settings(), stream(to, tls).await?).await
+    PubSub::new(info.redis_settings(), stream(info, tls).await?).await
 }
 
-async fn stream(to: &ConnectionInfo, tls: &Arc<ClientConfig>) -> io::Result<TlsStream<TcpStream>> {
+async fn stream(
+    info: &ConnectionInfo,
+    tls: &Arc<ClientConfig>,
+) -> io::Result<TlsStream<TcpStream>> {
     // The URL parser never combines TLS with a Unix socket.
-    let ConnectionAddr::Tcp(name, port) = to.addr() else {
+    let ConnectionAddr::Tcp(name, port) = info.addr() else {
         return Err(io::ErrorKind::Unsupported.into());
     };
     // Try all addresses concurrently, as `redis` does without TLS, so that an unreachable one can't

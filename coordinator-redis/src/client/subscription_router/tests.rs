@@ -13,10 +13,10 @@ struct TwoServers {
 }
 
 impl ChannelRoutes for TwoServers {
-    fn route(&self, _: &[u8]) -> Option<(u64, Arc<dyn Client>)> {
+    fn route(&self, _: &[u8]) -> Option<Route> {
         let at = *self.at.borrow();
         let server = self.servers.get(usize::try_from(at).ok()?)?;
-        Some((at, server.clone()))
+        Some(Route { id: at, client: server.clone() })
     }
 
     fn request_recheck(&self) {}
