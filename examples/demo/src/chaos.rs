@@ -7,9 +7,9 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::faults::{Fault, Planned, Target};
+use crate::faults::{Fault, PlannedFault, Target};
 use crate::fleet::Fleet;
-use crate::observer::Hit;
+use crate::observer::Workload;
 use crate::state::{Phase, Tone, counted};
 use crate::world::World;
 
@@ -39,9 +39,9 @@ impl<F: Fleet> Chaos<F> {
     }
 
     /// Injects and repairs the faults on schedule, then returns the fleet.
-    pub(crate) async fn inject(mut self, faults: Vec<Planned>) -> F {
+    pub(crate) async fn inject(mut self, faults: Vec<PlannedFault>) -> F {
         for planned in faults {
-            self.repair_until(self.world.moment(planned.at)).await;
+            self.repair_until(self.world.instant_at(planned.at)).await;
             self.inject_one(&planned).await;
         }
         while let Some(last) = self.repairs.iter().map(|repair| repair.at).max() {
@@ -64,11 +64,11 @@ impl<F: Fleet> Chaos<F> {
         }
     }
 
-    async fn inject_one(&mut self, planned: &Planned) {
+    async fn inject_one(&mut self, planned: &PlannedFault) {
         let fault = planned.fault;
         if fault == Fault::Join {
             self.fleet.start_new();
-            self.count(fault, Hit::default());
+            self.count(fault, Workload::default());
             return;
         }
         self.ensure_two_nodes().await;
@@ -76,12 +76,12 @@ impl<F: Fleet> Chaos<F> {
             self.world.log(Tone::Bad, format!("skipped {fault:?} fault: no live nodes"));
             return;
         };
-        let hit = self.hit(fault, &name);
-        self.count(fault, hit);
+        let workload = self.apply_fault(fault, &name);
+        self.count(fault, workload);
 
         let action = describe(fault);
-        let shards = counted(hit.shards, "shard");
-        let events = counted(hit.unsaved, "unsaved event");
+        let shards = counted(workload.shards, "shard");
+        let events = counted(workload.unsaved, "unsaved event");
         self.world.log(Tone::Bad, format!("{name} {action}: {shards}, {events}"));
         if needs_repair(fault) {
             let at = Instant::now() + planned.outage;
@@ -91,13 +91,13 @@ impl<F: Fleet> Chaos<F> {
 
     /// Starts another node if needed, so that a fault never takes down the last one.
     async fn ensure_two_nodes(&mut self) {
-        let live = |world: &World| world.record().nodes_in(Phase::Live).len();
-        if live(&self.world) >= 2 {
+        let live_count = |world: &World| world.record().nodes_in(Phase::Live).len();
+        if live_count(&self.world) >= 2 {
             return;
         }
         self.fleet.start_new();
         let deadline = Instant::now() + MAX_WAIT;
-        while live(&self.world) < 2 && Instant::now() < deadline {
+        while live_count(&self.world) < 2 && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -120,24 +120,25 @@ impl<F: Fleet> Chaos<F> {
     fn candidates(&self, target: Target) -> Candidates {
         let record = self.world.record();
         let mut live = record.nodes_in(Phase::Live);
-        let planner = record.planner.as_ref().map(|(name, _)| name);
+        let planner = record.planner.as_ref().map(|planner| &planner.name);
         if target == Target::Planner && planner.is_some_and(|name| live.contains(name)) {
             live.retain(|name| Some(name) == planner);
         }
-        let with = |wanted: fn(Hit) -> usize| {
-            live.iter().filter(|name| wanted(record.observer.at_work(name)) > 0).cloned().collect()
+        let nodes_with = |count: fn(Workload) -> usize| {
+            live.iter().filter(|name| count(record.observer.workload(name)) > 0).cloned().collect()
         };
         Candidates {
-            busy: with(|hit| hit.unsaved),
-            owning: with(|hit| hit.shards),
+            busy: nodes_with(|workload| workload.unsaved),
+            owning: nodes_with(|workload| workload.shards),
             live: live.clone(),
         }
     }
 
-    fn hit(&mut self, fault: Fault, name: &str) -> Hit {
-        let hit = self.world.record().observer.at_work(name);
+    /// Injects the fault, and returns the node's workload from just before.
+    fn apply_fault(&mut self, fault: Fault, name: &str) -> Workload {
+        let workload = self.world.record().observer.workload(name);
         let phase = match fault {
-            Fault::Join => return hit,
+            Fault::Join => return workload,
             Fault::Leave => Phase::Leaving,
             Fault::Crash => Phase::Crashed,
             Fault::Pause => Phase::Paused,
@@ -145,14 +146,16 @@ impl<F: Fleet> Chaos<F> {
         };
         self.world.set_phase(name, phase);
         self.fleet.inject(name, fault);
-        hit
+        workload
     }
 
-    fn count(&self, fault: Fault, hit: Hit) {
+    fn count(&self, fault: Fault, workload: Workload) {
         let mut record = self.world.record();
-        let hits = record.faults.entry(fault).or_default();
-        hits.times += 1;
-        hits.at_work += usize::from(hit.shards > 0);
+        let injections = record.faults.entry(fault).or_default();
+        injections.times += 1;
+        if workload.shards > 0 {
+            injections.under_load += 1;
+        }
     }
 }
 
@@ -184,7 +187,7 @@ fn describe(fault: Fault) -> &'static str {
 
 fn apply_repair(world: &World, fleet: &mut impl Fleet, repair: &Repair) {
     let name = &repair.name;
-    let what = match repair.fault {
+    let action = match repair.fault {
         Fault::Join | Fault::Leave => return,
         Fault::Crash => "restarted",
         Fault::Pause => "resumed",
@@ -193,6 +196,6 @@ fn apply_repair(world: &World, fleet: &mut impl Fleet, repair: &Repair) {
     if repair.fault != Fault::Crash {
         world.set_phase(name, Phase::Live);
     }
-    world.log(Tone::Good, format!("{name} {what}"));
+    world.log(Tone::Good, format!("{name} {action}"));
     fleet.repair(name, repair.fault);
 }

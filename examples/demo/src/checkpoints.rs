@@ -6,7 +6,7 @@ use coordinator_node::{Backend, FencingToken, Group, Keyspace, Position, ShardId
 
 use crate::fleet::{GROUP, KEYSPACE};
 use crate::ledger::Ledger;
-use crate::observer::LateWrite;
+use crate::observer::{LateWrite, WriteOutcome};
 use crate::watch::{Store, shard_id};
 
 /// Reads and writes checkpoints over a fault-free connection.
@@ -42,13 +42,13 @@ impl Store for Checkpoints {
         &self.backend
     }
 
-    async fn write_late(&self, late_write: &LateWrite) -> anyhow::Result<bool> {
+    async fn write_late(&self, late_write: &LateWrite) -> anyhow::Result<WriteOutcome> {
         let store = self
             .backend
             .checkpoints
             .as_ref()
             .context("the backend does not support checkpoints")?;
-        let late = Checkpoint::new(
+        let checkpoint = Checkpoint::new(
             self.group.clone(),
             self.keyspace.clone(),
             shard_id(late_write.shard)?,
@@ -56,8 +56,10 @@ impl Store for Checkpoints {
             Position::new(Ledger::new().to_string()),
         );
         // Use the highest save number, so that only the stale token can cause a rejection.
-        let result = store.save(&late.number(NUMBER_LIMIT - 1)).await?;
-        Ok(!matches!(result, Save::Fenced { by: Some(by) } if by > late_write.token))
+        match store.save(&checkpoint.number(NUMBER_LIMIT - 1)).await? {
+            Save::Fenced { by: Some(by) } if by > late_write.token => Ok(WriteOutcome::Rejected),
+            Save::Fenced { .. } | Save::Saved | Save::Superseded => Ok(WriteOutcome::Accepted),
+        }
     }
 
     async fn ledgers(&self, shards: usize) -> anyhow::Result<Vec<Ledger>> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::chaos::Chaos;
-use crate::faults::Planned;
+use crate::faults::PlannedFault;
 use crate::fleet::Fleet;
 use crate::ledger::Ledger;
 use crate::watch::{Store, Watch};
@@ -20,7 +20,7 @@ pub(crate) struct Director<F, S> {
     pub(crate) seed: u64,
     /// The initial number of nodes.
     pub(crate) nodes: NonZeroU16,
-    pub(crate) faults: Vec<Planned>,
+    pub(crate) faults: Vec<PlannedFault>,
     /// The fleet is considered stuck if it hasn't saved every event by this time.
     pub(crate) deadline: Duration,
 }
@@ -50,7 +50,7 @@ impl<F: Fleet, S: Store> Director<F, S> {
 /// Waits until every event is saved.
 async fn all_saved(world: &World, deadline: Duration) {
     while world.record().observer.saved_total() < world.source().total() {
-        if Instant::now() >= world.moment(deadline) {
+        if Instant::now() >= world.instant_at(deadline) {
             let missing = world.source().total() - world.record().observer.saved_total();
             return world.violated(format!("{missing} events still unsaved after {deadline:?}"));
         }

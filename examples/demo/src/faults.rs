@@ -38,7 +38,7 @@ pub(crate) enum Target {
 
 /// A scheduled fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Planned {
+pub(crate) struct PlannedFault {
     /// When to inject the fault, relative to the start of the run.
     pub(crate) at: Duration,
     pub(crate) fault: Fault,
@@ -57,23 +57,25 @@ pub(crate) fn schedule(
     kinds: &[Fault],
     duration: Duration,
     ttl: Duration,
-) -> Vec<Planned> {
+) -> Vec<PlannedFault> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut faults = kinds.repeat(ROUNDS);
     faults.shuffle(&mut random);
+
     // In each pair, one fault targets any working node, and the other targets the planner.
-    let mut seen = Vec::new();
+    let mut scheduled = Vec::new();
     let mut target = |fault: Fault| {
-        let again = seen.contains(&fault);
-        seen.push(fault);
-        if again { Target::Planner } else { Target::Worker }
+        let is_second = scheduled.contains(&fault);
+        scheduled.push(fault);
+        if is_second { Target::Planner } else { Target::Worker }
     };
+
     let slots = u32::try_from(faults.len()).unwrap_or(u32::MAX).max(1);
     let slot = duration.mul_f64(0.75) / slots;
     let begin = duration.mul_f64(0.08);
     (0_u32..)
         .zip(faults)
-        .map(|(index, fault)| Planned {
+        .map(|(index, fault)| PlannedFault {
             at: begin + slot * index + slot.mul_f64(random.random_range(0.0..0.6)),
             fault,
             target: target(fault),

@@ -74,8 +74,8 @@ fn number(field: &Field, allowed: RangeInclusive<u64>) -> Result<u64, InputError
     match field.value.parse() {
         Ok(number) if allowed.contains(&number) => Ok(number),
         Ok(_) | Err(_) => {
-            let (least, most) = allowed.into_inner();
-            Err(invalid(field, format!("an integer from {least} to {most} (digits only)")))
+            let (min, max) = allowed.into_inner();
+            Err(invalid(field, format!("an integer from {min} to {max} (digits only)")))
         }
     }
 }

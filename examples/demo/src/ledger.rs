@@ -12,6 +12,9 @@ use coordinator_node::Routing;
 
 use crate::input::Event;
 
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x100_0000_01b3;
+
 /// One author's totals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Totals {
@@ -36,7 +39,8 @@ impl Totals {
 pub(crate) struct Ledger {
     /// The number of events processed so far, which is also the index of the next one.
     pub(crate) folded: usize,
-    /// A running hash of the sequence numbers. It detects missing, duplicated and reordered events.
+    /// A running FNV-1a hash of the sequence numbers. It detects missing, duplicated and reordered
+    /// events.
     pub(crate) chain: u64,
     pub(crate) authors: BTreeMap<String, Totals>,
 }
@@ -44,25 +48,20 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// Creates an empty ledger.
     pub(crate) fn new() -> Self {
-        Self {
-            folded: 0,
-            // The FNV-1a offset basis.
-            chain: 0xcbf2_9ce4_8422_2325,
-            authors: BTreeMap::new(),
-        }
+        Self { folded: 0, chain: FNV_OFFSET_BASIS, authors: BTreeMap::new() }
     }
 
     /// Adds the next sequence number to the running hash.
-    pub(crate) fn chain_on(&mut self, seq: u64) {
+    pub(crate) fn extend_chain(&mut self, seq: u64) {
         for byte in seq.to_le_bytes() {
-            self.chain = (self.chain ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+            self.chain = (self.chain ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
         }
     }
 
     /// Adds one event.
     pub(crate) fn fold(&mut self, event: &Event) {
         self.folded += 1;
-        self.chain_on(event.seq);
+        self.extend_chain(event.seq);
         self.authors.entry(event.author.clone()).or_default().add(event);
     }
 }
@@ -96,8 +95,8 @@ pub(crate) fn partition(events: Vec<Event>, shards: NonZeroU16) -> Vec<Vec<Event
 impl fmt::Display for Ledger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:016x}", self.folded, self.chain)?;
-        for (author, sums) in &self.authors {
-            let Totals { commits, files, insertions, deletions } = sums;
+        for (author, totals) in &self.authors {
+            let Totals { commits, files, insertions, deletions } = totals;
             write!(f, "\n{commits} {files} {insertions} {deletions} {author}")?;
         }
         Ok(())
@@ -117,14 +116,15 @@ impl FromStr for Ledger {
     type Err = BadLedger;
 
     fn from_str(text: &str) -> Result<Self, BadLedger> {
-        let mut lines = text.split('\n').zip(1..);
+        let mut lines = text.split('\n');
         let mut ledger = Self::new();
-        let mut head = Words::of(lines.next());
+        let mut head = Words { remaining: lines.next().unwrap_or_default(), line: 1 };
         ledger.folded = head.number()?;
         let chain = head.word()?;
-        ledger.chain = u64::from_str_radix(chain, 16).map_err(|cause| head.bad(cause))?;
-        for line in lines {
-            let mut words = Words::of(Some(line));
+        ledger.chain =
+            u64::from_str_radix(chain, 16).map_err(|cause| head.invalid_number(cause))?;
+        for (text, line) in lines.zip(2..) {
+            let mut words = Words { remaining: text, line };
             let totals = Totals {
                 commits: words.number()?,
                 files: words.number()?,
@@ -139,19 +139,14 @@ impl FromStr for Ledger {
 
 /// A parser for the space-separated fields in a line.
 struct Words<'a> {
-    left: &'a str,
+    remaining: &'a str,
     line: usize,
 }
 
 impl<'a> Words<'a> {
-    fn of(line: Option<(&'a str, usize)>) -> Self {
-        let (left, line) = line.unwrap_or(("", 1));
-        Self { left, line }
-    }
-
     fn word(&mut self) -> Result<&'a str, BadLedger> {
-        let (word, left) = self.left.split_once(' ').unwrap_or((self.left, ""));
-        self.left = left;
+        let (word, remaining) = self.remaining.split_once(' ').unwrap_or((self.remaining, ""));
+        self.remaining = remaining;
         match word {
             "" => Err(BadLedger::Short { line: self.line }),
             word => Ok(word),
@@ -159,17 +154,17 @@ impl<'a> Words<'a> {
     }
 
     fn number<T: FromStr<Err = ParseIntError>>(&mut self) -> Result<T, BadLedger> {
-        self.word()?.parse().map_err(|cause| self.bad(cause))
+        self.word()?.parse().map_err(|cause| self.invalid_number(cause))
     }
 
     fn rest(&self) -> Result<&'a str, BadLedger> {
-        match self.left {
+        match self.remaining {
             "" => Err(BadLedger::Short { line: self.line }),
             rest => Ok(rest),
         }
     }
 
-    fn bad(&self, cause: ParseIntError) -> BadLedger {
+    fn invalid_number(&self, cause: ParseIntError) -> BadLedger {
         BadLedger::Number { line: self.line, cause }
     }
 }

@@ -181,11 +181,11 @@ fn virtual_time() -> io::Result<tokio::runtime::Runtime> {
 }
 
 #[cfg(all(unix, feature = "servers"))]
-fn play_on<G: on_store::Sandbox>(run: Run, url: &str, options: &Options) -> anyhow::Result<Ended> {
+fn play_on<S: on_store::Sandbox>(run: Run, url: &str, options: &Options) -> anyhow::Result<Ended> {
     // On Linux, nodes are killed when the thread that spawned them exits, so stay on this thread.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let screen = || screen(options, Speed::Times(1.0));
-    let playing = on_store::play::<G>(run, url, options, screen, signal::terminate());
+    let playing = on_store::play::<S>(run, url, options, screen, signal::terminate());
     runtime.block_on(playing)
 }
 

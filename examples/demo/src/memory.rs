@@ -24,8 +24,7 @@ pub(crate) const TTL: Duration = Duration::from_secs(6);
 /// The latency between a node and the store. A nonzero latency allows writes to be in flight.
 const LATENCY: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(5);
 
-/// The drain timeout.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for shutting down the whole fleet.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
@@ -35,14 +34,14 @@ pub(crate) struct Tasks {
     world: World,
     store: MemoryStore,
     shards: NonZeroU16,
-    running: BTreeMap<String, Running>,
+    running: BTreeMap<String, RunningNode>,
     leaving: Vec<JoinHandle<()>>,
     /// The number of node names handed out so far.
-    named: usize,
+    name_count: usize,
 }
 
 /// A running node.
-struct Running {
+struct RunningNode {
     /// Signals the node to leave.
     leave: Arc<Notify>,
     task: JoinHandle<()>,
@@ -50,7 +49,7 @@ struct Running {
 
 impl Tasks {
     pub(crate) fn new(world: World, store: MemoryStore, shards: NonZeroU16) -> Self {
-        Self { world, store, shards, running: BTreeMap::new(), leaving: Vec::new(), named: 0 }
+        Self { world, store, shards, running: BTreeMap::new(), leaving: Vec::new(), name_count: 0 }
     }
 
     /// Returns the handle for injecting faults into a node.
@@ -77,22 +76,22 @@ impl Tasks {
 
 impl Fleet for Tasks {
     fn new_name(&mut self) -> String {
-        self.named += 1;
-        format!("node-{}", self.named)
+        self.name_count += 1;
+        format!("node-{}", self.name_count)
     }
 
     fn start(&mut self, name: &str) {
         self.world.set_phase(name, Phase::Joining);
         self.link(name).delay(LATENCY);
         let leave = Arc::new(Notify::new());
-        let serve = Serve {
+        let node = NodeTask {
             world: self.world.clone(),
             store: self.store.clone(),
             shards: self.shards,
             name: name.into(),
         };
-        let task = tokio::spawn(serve.run(leave.clone()));
-        self.running.insert(name.to_owned(), Running { leave, task });
+        let task = tokio::spawn(node.run(leave.clone()));
+        self.running.insert(name.to_owned(), RunningNode { leave, task });
     }
 
     fn inject(&mut self, name: &str, fault: Fault) {
@@ -145,14 +144,14 @@ impl Fleet for Tasks {
 }
 
 /// The state passed to a node's task.
-struct Serve {
+struct NodeTask {
     world: World,
     store: MemoryStore,
     shards: NonZeroU16,
     name: Arc<str>,
 }
 
-impl Serve {
+impl NodeTask {
     async fn run(self, leave: Arc<Notify>) {
         let Self { world, name, .. } = &self;
         match self.serve(leave).await {
@@ -169,7 +168,7 @@ impl Serve {
             .member(&*self.name)
             .backend(self.store.connect(&*self.name))
             .ttl(TTL)
-            .drain_timeout(DRAIN)
+            .drain_timeout(DRAIN_TIMEOUT)
             .shutdown_on(async move { leave.notified().await })
             .start()
             .await?;
@@ -185,7 +184,7 @@ impl Serve {
     async fn serve_shards(&self, node: &Node) -> Result<(), RunError> {
         let world = self.world.clone();
         let name = self.name.clone();
-        let config = ShardConfig::new(KEYSPACE, self.shards.get()).drain_timeout(DRAIN);
+        let config = ShardConfig::new(KEYSPACE, self.shards.get()).drain_timeout(DRAIN_TIMEOUT);
         node.sharding(config).run(move |shard| work::fold(shard, world, name)).await
     }
 }

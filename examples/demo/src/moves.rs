@@ -11,7 +11,7 @@ pub(crate) struct Moves {
     /// The current or next owner of each shard.
     targets: Vec<Target>,
     moved: usize,
-    least: usize,
+    minimum: usize,
 }
 
 /// The intended owner of one shard.
@@ -28,7 +28,7 @@ enum Target {
 impl Moves {
     /// Compares a document with the previous one. LEAST-MOVED (S8) requires that a membership
     /// change moves only unowned shards and those over a member's quota.
-    pub(crate) fn see(&mut self, document: &Document) {
+    pub(crate) fn observe(&mut self, document: &Document) {
         if self.targets.len() != document.slots.len() {
             self.targets = vec![Target::New; document.slots.len()];
         }
@@ -38,12 +38,12 @@ impl Moves {
             .iter()
             .zip(&self.targets)
             .map(|(slot, before)| {
-                let whose = match *slot {
+                let owner = match *slot {
                     Slot::Free { reserved } => reserved.and_then(name),
                     Slot::Owned { member, .. } => name(member),
                     Slot::Revoking { next, .. } => next.and_then(name),
                 };
-                match (whose, before) {
+                match (owner, before) {
                     (Some(id), _) => Target::Of(id),
                     (None, Target::New) => Target::New,
                     (None, Target::Orphan | Target::Of(_)) => Target::Orphan,
@@ -61,7 +61,7 @@ impl Moves {
             .count();
         if moved > 0 {
             self.moved += moved;
-            self.least += least(&self.targets, &next);
+            self.minimum += minimum_moves(&self.targets, &next);
         }
         self.targets = next;
     }
@@ -72,13 +72,13 @@ impl Moves {
     }
 
     /// Returns the minimum number of moves, summed over all changes.
-    pub(crate) fn least(&self) -> usize {
-        self.least
+    pub(crate) fn minimum(&self) -> usize {
+        self.minimum
     }
 }
 
 /// Returns the fewest moves needed to rebalance `before` across the members in `next`.
-fn least(before: &[Target], next: &[Target]) -> usize {
+fn minimum_moves(before: &[Target], next: &[Target]) -> usize {
     let owner = |target: &Target| match target {
         Target::Of(id) => Some(id.clone()),
         Target::New | Target::Orphan => None,
@@ -87,10 +87,11 @@ fn least(before: &[Target], next: &[Target]) -> usize {
     if members.is_empty() {
         return 0;
     }
-    let mut held: BTreeMap<MemberId, usize> = members.into_iter().map(|id| (id, 0)).collect();
+    let mut shard_counts: BTreeMap<MemberId, usize> =
+        members.into_iter().map(|id| (id, 0)).collect();
     let mut orphaned = 0;
     for (before, next) in before.iter().zip(next) {
-        match owner(before).and_then(|id| held.get_mut(&id)) {
+        match owner(before).and_then(|id| shard_counts.get_mut(&id)) {
             Some(count) => *count += 1,
             // A shard that is still unowned is counted later, when it gets an owner.
             None if *before != Target::New && owner(next).is_some() => orphaned += 1,
@@ -98,17 +99,17 @@ fn least(before: &[Target], next: &[Target]) -> usize {
         }
     }
 
-    let quota = next.len() / held.len();
-    let larger = next.len() % held.len();
+    let quota = next.len() / shard_counts.len();
+    let remainder = next.len() % shard_counts.len();
     // Giving the larger quotas to the members with the most shards minimizes moves.
-    let mut counts: Vec<usize> = held.into_values().collect();
+    let mut counts: Vec<usize> = shard_counts.into_values().collect();
     counts.sort_unstable_by(|a, b| b.cmp(a));
     let excess: usize = counts
         .iter()
         .enumerate()
-        .map(|(index, held)| {
-            let quota = quota + usize::from(index < larger);
-            held.saturating_sub(quota)
+        .map(|(index, count)| {
+            let quota = if index < remainder { quota + 1 } else { quota };
+            count.saturating_sub(quota)
         })
         .sum();
     orphaned + excess
@@ -142,9 +143,9 @@ mod tests {
     fn moves(documents: &[&str]) -> (usize, usize) {
         let mut moves = Moves::default();
         for owners in documents {
-            moves.see(&document(owners));
+            moves.observe(&document(owners));
         }
-        (moves.moved(), moves.least())
+        (moves.moved(), moves.minimum())
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub(crate) enum Trust {
 impl Trust {
     fn holds(&self, now: Duration) -> bool {
         match self {
-            Self::Local(ask) => ask(),
+            Self::Local(is_trusted) => is_trusted(),
             Self::Reported(until) => now < *until,
         }
     }
@@ -45,7 +45,7 @@ struct Ownership {
     /// Whether the work drained cleanly, with everything saved.
     drained: bool,
     /// Whether we still need to attempt a late write with this token.
-    late_write: bool,
+    needs_late_write: bool,
 }
 
 /// A delayed write from a stopped member.
@@ -54,6 +54,22 @@ pub(crate) struct LateWrite {
     pub(crate) shard: usize,
     pub(crate) member: String,
     pub(crate) token: FencingToken,
+}
+
+/// How the store handled a [`LateWrite`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriteOutcome {
+    Accepted,
+    /// The write was fenced out by a higher token.
+    Rejected,
+}
+
+/// How the work on a shard ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// The work finished cleanly, with everything saved.
+    Drained,
+    Interrupted,
 }
 
 /// The observed state of one shard.
@@ -112,7 +128,7 @@ impl Observer {
         token: FencingToken,
         trust: Trust,
     ) -> OwnershipId {
-        self.check_alone(now, shard, member);
+        self.check_single_owner(now, shard, member);
         self.count_handoff(now, shard, token);
         let id = self.ownerships.len();
         self.shards[shard].ownerships.push(id);
@@ -127,14 +143,14 @@ impl Observer {
             stopped: None,
             ended: false,
             drained: false,
-            late_write: false,
+            needs_late_write: false,
         });
         OwnershipId(id)
     }
 
     /// Checks the ONE-OWNER invariant. A trust window can't be extended after it expires, so any
     /// overlap can be detected when the next owner starts.
-    fn check_alone(&mut self, now: Duration, shard: usize, member: &str) {
+    fn check_single_owner(&mut self, now: Duration, shard: usize, member: &str) {
         for id in &self.shards[shard].ownerships {
             let other = &self.ownerships[*id];
             if !other.ended && other.trust.holds(now) {
@@ -154,6 +170,7 @@ impl Observer {
             return;
         };
         ownership.trust = Trust::Reported(until.max(before));
+
         let ownership = &self.ownerships[id];
         let later = self.shards[ownership.shard]
             .ownerships
@@ -173,16 +190,18 @@ impl Observer {
     }
 
     fn count_handoff(&mut self, now: Duration, shard: usize, token: FencingToken) {
-        let Some(last) = self.shards[shard].ownerships.last() else {
+        let Some(previous_id) = self.shards[shard].ownerships.last() else {
             return;
         };
-        let last = &self.ownerships[*last];
+        let previous = &self.ownerships[*previous_id];
         // Failed work is retried under the same grant, which is not a handoff.
-        if last.token != token {
+        if previous.token != token {
             self.stats.handoffs += 1;
-            self.stats.drained += usize::from(last.drained);
+            if previous.drained {
+                self.stats.drained += 1;
+            }
         }
-        let unowned = now.saturating_sub(last.stopped.unwrap_or(now));
+        let unowned = now.saturating_sub(previous.stopped.unwrap_or(now));
         self.stats.longest_unowned = self.stats.longest_unowned.max(unowned);
     }
 
@@ -211,22 +230,23 @@ impl Observer {
     /// Records that the store accepted an owner's events up to `position`.
     pub(crate) fn saved(&mut self, OwnershipId(id): OwnershipId, position: usize) {
         let ownership = &mut self.ownerships[id];
-        let from = position - ownership.unsaved.min(position);
+        let from = position.saturating_sub(ownership.unsaved);
         ownership.unsaved = 0;
+
         let shard = &mut self.shards[ownership.shard];
         let superseded = shard
             .ownerships
             .iter()
             .filter(|other| **other > id)
             .any(|other| self.ownerships[*other].claimed.is_some());
-        let right = if superseded {
+        let is_consistent = if superseded {
             // A save can be applied before the next owner claims the shard, but acknowledged
             // afterward. In that case, the new owner must have loaded the saved position.
             position <= shard.saved
         } else {
             from == shard.saved
         };
-        if !right {
+        if !is_consistent {
             let member = &self.ownerships[id].member;
             self.violations.push(format!(
                 "shard {}: {member}'s events {from} to {position} were accepted at saved \
@@ -237,13 +257,13 @@ impl Observer {
         shard.saved = shard.saved.max(position);
     }
 
-    /// Records that an owner stopped working, gracefully if `drained` is set.
-    pub(crate) fn ended(&mut self, now: Duration, OwnershipId(id): OwnershipId, drained: bool) {
+    /// Records that an owner stopped working.
+    pub(crate) fn ended(&mut self, now: Duration, OwnershipId(id): OwnershipId, ending: Ending) {
         let ownership = &mut self.ownerships[id];
         // If the work drained before it was dropped, we have already recorded that it ended.
         if !ownership.ended {
             ownership.ended = true;
-            ownership.drained = drained;
+            ownership.drained = ending == Ending::Drained;
             ownership.stopped.get_or_insert(now);
         }
     }
@@ -259,7 +279,7 @@ impl Observer {
     /// arrive late.
     pub(crate) fn may_write_late(&mut self, member: &str) {
         for ownership in self.open_ownerships(member) {
-            ownership.late_write = ownership.claimed.is_some();
+            ownership.needs_late_write = ownership.claimed.is_some();
         }
     }
 
@@ -270,15 +290,15 @@ impl Observer {
     }
 
     /// Returns the number of shards and unsaved events that a member currently has.
-    pub(crate) fn at_work(&self, member: &str) -> Hit {
-        let mut hit = Hit::default();
+    pub(crate) fn workload(&self, member: &str) -> Workload {
+        let mut workload = Workload::default();
         for ownership in &self.ownerships {
             if ownership.member == member && ownership.stopped.is_none() {
-                hit.shards += 1;
-                hit.unsaved += ownership.unsaved;
+                workload.shards += 1;
+                workload.unsaved += ownership.unsaved;
             }
         }
-        hit
+        workload
     }
 
     /// Returns the pending late writes for shards that a newer owner has claimed. Each write is
@@ -293,7 +313,8 @@ impl Observer {
             };
             for id in &shard.ownerships {
                 let ownership = &mut self.ownerships[*id];
-                if ownership.token < fence && std::mem::take(&mut ownership.late_write) {
+                if ownership.token < fence && ownership.needs_late_write {
+                    ownership.needs_late_write = false;
                     late_writes.push(LateWrite {
                         shard: ownership.shard,
                         member: ownership.member.clone(),
@@ -306,8 +327,8 @@ impl Observer {
     }
 
     /// Records whether the store rejected a late write because of a higher token.
-    pub(crate) fn record_late_write(&mut self, late_write: &LateWrite, rejected: bool) {
-        if rejected {
+    pub(crate) fn record_late_write(&mut self, late_write: &LateWrite, outcome: WriteOutcome) {
+        if outcome == WriteOutcome::Rejected {
             self.stats.rejected += 1;
         } else {
             self.violations.push(format!(
@@ -318,8 +339,8 @@ impl Observer {
     }
 
     /// Records a violation that was detected elsewhere.
-    pub(crate) fn violated(&mut self, what: String) {
-        self.violations.push(what);
+    pub(crate) fn violated(&mut self, description: String) {
+        self.violations.push(description);
     }
 
     /// Returns the shard's owner, including one that is frozen but not yet replaced.
@@ -350,7 +371,7 @@ impl Observer {
 
 /// A snapshot of a member's workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Hit {
+pub(crate) struct Workload {
     /// The number of shards the member is working on.
     pub(crate) shards: usize,
     /// The number of events the member has processed but not saved.
@@ -391,7 +412,7 @@ mod tests {
         let trusted = Arc::new(AtomicBool::new(true));
         let (mut observer, a) = with_a(&trusted);
         observer.saved(a, 13);
-        observer.ended(at(5), a, true);
+        observer.ended(at(5), a, Ending::Drained);
         let b = begin_b(&mut observer, at(7));
         observer.claimed(b, 13);
         assert_eq!(observer.violations(), [""; 0]);
@@ -447,10 +468,10 @@ mod tests {
     fn a_frozen_member_with_an_expired_lease_does_not_overlap() {
         let trusted = Arc::new(AtomicBool::new(true));
         let (mut observer, _) = with_a(&trusted);
-        let hit = observer.at_work("a");
+        let hit = observer.workload("a");
         assert_eq!((hit.shards, hit.unsaved), (1, 3));
         observer.stopped(at(5), "a");
-        assert_eq!(observer.at_work("a"), Hit::default());
+        assert_eq!(observer.workload("a"), Workload::default());
         trusted.store(false, Ordering::Relaxed);
         begin_b(&mut observer, at(15));
         assert_eq!(observer.violations(), [""; 0]);
@@ -469,16 +490,16 @@ mod tests {
         let late_writes = observer.late_writes();
         assert_eq!(late_writes.len(), 1);
         assert_eq!(observer.late_writes(), []);
-        observer.record_late_write(&late_writes[0], true);
+        observer.record_late_write(&late_writes[0], WriteOutcome::Rejected);
         assert_eq!((observer.stats().rejected, observer.violations().len()), (1, 0));
-        observer.record_late_write(&late_writes[0], false);
+        observer.record_late_write(&late_writes[0], WriteOutcome::Accepted);
         assert_eq!(observer.violations(), ["shard 0: a late write from a was not rejected"]);
     }
 
     #[test]
     fn a_retry_under_the_same_token_is_not_a_handoff() {
         let (mut observer, a) = with_a(&Arc::new(AtomicBool::new(true)));
-        observer.ended(at(5), a, false);
+        observer.ended(at(5), a, Ending::Interrupted);
         let again = observer.begins(at(6), 0, "a", FencingToken::new(1), Trust::Reported(at(9)));
         observer.claimed(again, 10);
         assert_eq!(observer.stats().handoffs, 0);

@@ -34,7 +34,7 @@ pub(crate) use node::{Projector, Setup, Tools, run_node, simulate_work};
 
 use processes::Processes;
 use recorder::Recorder;
-use report::machine_time;
+use report::monotonic_time;
 
 /// How long the input keeps producing events.
 const DURATION: Duration = Duration::from_secs(50);
@@ -45,8 +45,7 @@ const MAX_WAIT: Duration = Duration::from_mins(1);
 /// The membership TTL. The store may detect a crash sooner.
 const TTL: Duration = Duration::from_secs(3);
 
-/// The drain timeout.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The observer's polling interval for state that has no change notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -77,7 +76,7 @@ pub(crate) trait Sandbox: Sized {
 
 /// Runs a fleet of processes, displays its progress and verifies the result. Stops early if
 /// `interrupted` completes. The sandbox is removed afterward unless `--keep` was passed.
-pub(crate) async fn play<G: Sandbox>(
+pub(crate) async fn play<S: Sandbox>(
     run: Run,
     url: &str,
     options: &Options,
@@ -85,13 +84,13 @@ pub(crate) async fn play<G: Sandbox>(
     interrupted: impl Future<Output = ()>,
 ) -> anyhow::Result<Ended> {
     // Do this before the live view starts, so that an error is readable on the terminal.
-    let sandbox = G::create(url).await?;
+    let sandbox = S::create(url).await?;
     let played = match screen() {
         Ok(screen) => play_in(&sandbox, run, url, options, screen, interrupted).await,
         Err(error) => Err(error.into()),
     };
     if options.keep {
-        writeln!(io::stdout(), "kept: {} {}", G::KIND, sandbox.name())?;
+        writeln!(io::stdout(), "kept: {} {}", S::KIND, sandbox.name())?;
         return played;
     }
     let removed = sandbox.remove().await;
@@ -100,8 +99,8 @@ pub(crate) async fn play<G: Sandbox>(
     Ok(ended)
 }
 
-async fn play_in<G: Sandbox>(
-    sandbox: &G,
+async fn play_in<S: Sandbox>(
+    sandbox: &S,
     run: Run,
     url: &str,
     options: &Options,
@@ -111,12 +110,13 @@ async fn play_in<G: Sandbox>(
     let kinds = run.kinds(&KINDS);
     let faults = run.schedule(kinds, DURATION, TTL);
     let began = Instant::now();
-    let shown = machine_time();
+    let monotonic_start = monotonic_time();
     let source = Source::new(began, DURATION, run.events);
     let world = World::new(began, source, run.shards.get());
 
-    let setup = Setup { began: shown, sandbox: sandbox.name().to_owned(), url: url.to_owned() };
-    let recorder = Recorder::new(world.clone(), shown);
+    let setup =
+        Setup { began: monotonic_start, sandbox: sandbox.name().to_owned(), url: url.to_owned() };
+    let recorder = Recorder::new(world.clone(), monotonic_start);
     let input = options.input.clone();
     let fleet = Processes::new(world.clone(), recorder, setup, input, run.shards);
     let director = Director {
@@ -129,7 +129,7 @@ async fn play_in<G: Sandbox>(
         deadline: DURATION + MAX_WAIT,
     };
 
-    let sampler = Sampler::new(world.clone(), run.seed, format!("on {}", G::STORE), DURATION);
+    let sampler = Sampler::new(world.clone(), run.seed, format!("on {}", S::STORE), DURATION);
     let stage = Stage { world, sampler, screen, expected: run.expected, kinds };
     stage.play(director, interrupted).await
 }

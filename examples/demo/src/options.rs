@@ -94,7 +94,7 @@ pub(crate) enum StoreUrl<'a> {
 
 impl<'a> StoreUrl<'a> {
     /// Determines the store from a URL.
-    pub(crate) fn at(url: &'a str) -> Result<Self, BadOption> {
+    pub(crate) fn parse(url: &'a str) -> Result<Self, BadOption> {
         // Keep the URL out of error messages, because it may contain a password.
         match url.split_once(':') {
             Some(("memory", _)) => Ok(Self::Memory),
@@ -110,7 +110,7 @@ impl<'a> StoreUrl<'a> {
 impl Options {
     /// Returns the selected store, checking that the other flags are compatible with it.
     pub(crate) fn store(&self) -> Result<StoreUrl<'_>, BadOption> {
-        match StoreUrl::at(&self.backend)? {
+        match StoreUrl::parse(&self.backend)? {
             StoreUrl::Memory if self.keep => Err(BadOption::NothingToKeep),
             store if store != StoreUrl::Memory && self.speed.is_some() => Err(BadOption::RealTime),
             store => Ok(store),
@@ -139,8 +139,8 @@ impl fmt::Display for Speed {
 /// An invalid value for a flag.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadOption {
-    #[error("must be an integer from 1 to {most}")]
-    Count { most: u16 },
+    #[error("must be an integer from 1 to {max}")]
+    Count { max: u16 },
     #[error("must be a number from {MIN_SPEED} to {MAX_SPEED}, or `max`")]
     Speed,
     #[error(
@@ -176,10 +176,10 @@ fn shards(text: &str) -> Result<NonZeroU16, BadOption> {
     count(text, MAX_SHARDS)
 }
 
-fn count(text: &str, most: u16) -> Result<NonZeroU16, BadOption> {
+fn count(text: &str, max: u16) -> Result<NonZeroU16, BadOption> {
     match text.parse::<NonZeroU16>() {
-        Ok(number) if number.get() <= most => Ok(number),
-        Ok(_) | Err(_) => Err(BadOption::Count { most }),
+        Ok(number) if number.get() <= max => Ok(number),
+        Ok(_) | Err(_) => Err(BadOption::Count { max }),
     }
 }
 

@@ -12,7 +12,7 @@ mod tests;
 use std::fmt::{self, Formatter};
 use std::time::Duration;
 
-use crate::failover::{Failover, leader};
+use crate::failover::{Failover, Leader, leader};
 use crate::memory::TTL;
 use crate::state::{Phase, State, counted};
 
@@ -46,7 +46,7 @@ struct Span<T> {
 
 impl fmt::Display for Picture<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let nodes = &self.last().nodes;
+        let nodes = &self.last_state().nodes;
         let bottom = lane_top(nodes.len());
         let height = bottom + 44;
         writeln!(
@@ -72,11 +72,11 @@ impl Picture<'_> {
         let y = lane_top(node);
         let role = |state: &State| {
             let phase = state.nodes.get(node)?.phase;
-            Some((phase, leader(state).filter(|(index, _)| *index == node)))
+            Some((phase, leader(state).filter(|leader| leader.node == node)))
         };
         for Span { x, width, value } in self.spans(role) {
             let (fill, color, label) = match value {
-                (_, Some((_, token))) => {
+                (_, Some(Leader { token, .. })) => {
                     ("#1a7f45", WHITE, format!("{} · token {token}", bold(15, "Leader")))
                 }
                 (Phase::Live, None) => ("#283347", GRAY, "Follower".to_owned()),
@@ -97,12 +97,13 @@ impl Picture<'_> {
     /// Lists a node's shards wherever they change, and highlights those that the old leader had.
     fn shards(&self, f: &mut Formatter<'_>, node: usize) -> fmt::Result {
         let y = lane_top(node) + 29;
-        let moves = |shard: usize| self.0.before.shards[shard].owner == Some(self.0.old_leader);
+        let is_reassigned =
+            |shard: usize| self.0.before.shards[shard].owner == Some(self.0.old_leader);
         let owned = |state: &State| {
             let mut shards: Vec<usize> = (0..state.shards.len())
                 .filter(|shard| state.shards[*shard].owner == Some(node))
                 .collect();
-            shards.sort_by_key(|shard| moves(*shard));
+            shards.sort_by_key(|shard| is_reassigned(*shard));
             (state.nodes.get(node)?.phase == Phase::Live).then_some(shards)
         };
         for span in self.spans(owned) {
@@ -115,7 +116,7 @@ impl Picture<'_> {
             }
             for (index, shard) in span.value.into_iter().enumerate() {
                 let x = span.x + LABEL_WIDTH + index * SHARD_PITCH;
-                let fill = if moves(shard) { AMBER } else { BLUE };
+                let fill = if is_reassigned(shard) { AMBER } else { BLUE };
                 writeln!(
                     f,
                     "<g transform='translate({x} {y})' font-size='11' text-anchor='middle'>\
@@ -171,7 +172,7 @@ impl Picture<'_> {
     fn axis(&self, f: &mut Formatter<'_>, y: usize) -> fmt::Result {
         writeln!(f, "<path d='M{LEFT} {y}h{PLOT_WIDTH}' stroke='{GRAY}'/>")?;
         text(f, 22, y + 22, GRAY, "Time")?;
-        let seconds = self.0.states[0].now.as_secs() + 1..=self.last().now.as_secs();
+        let seconds = self.0.states[0].now.as_secs() + 1..=self.last_state().now.as_secs();
         for second in seconds.filter(|second| second.is_multiple_of(2)) {
             let x = self.x(Duration::from_secs(second));
             writeln!(f, "<path d='M{x} {y}v5' stroke='{GRAY}'/>")?;
@@ -187,7 +188,7 @@ impl Picture<'_> {
             .states
             .chunk_by(|a, b| value(a) == value(b))
             .map(|chunk| &chunk[0])
-            .chain([self.last()])
+            .chain([self.last_state()])
             .collect();
         starts
             .windows(2)
@@ -201,11 +202,11 @@ impl Picture<'_> {
 
     fn x(&self, time: Duration) -> usize {
         let elapsed = |time: Duration| time.saturating_sub(self.0.states[0].now).as_millis();
-        let offset = PLOT_WIDTH as u128 * elapsed(time) / elapsed(self.last().now);
+        let offset = PLOT_WIDTH as u128 * elapsed(time) / elapsed(self.last_state().now);
         LEFT + usize::try_from(offset).unwrap_or(PLOT_WIDTH)
     }
 
-    fn last(&self) -> &State {
+    fn last_state(&self) -> &State {
         &self.0.states[self.0.states.len() - 1]
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::checkpoints::Checkpoints;
 use crate::director::Director;
-use crate::faults::{self, Fault, Planned};
+use crate::faults::{self, Fault, PlannedFault};
 use crate::fleet::Fleet;
 use crate::input::{self, Event};
 use crate::ledger::{self, Ledger};
@@ -45,7 +45,7 @@ pub(crate) struct Run {
     pub(crate) seed: u64,
     pub(crate) nodes: NonZeroU16,
     pub(crate) shards: NonZeroU16,
-    faults: bool,
+    injects_faults: bool,
     pub(crate) events: Vec<Vec<Event>>,
     /// The expected result of each shard.
     pub(crate) expected: Vec<Ledger>,
@@ -59,15 +59,15 @@ impl Run {
             seed: options.seed,
             nodes: options.nodes,
             shards: options.shards,
-            faults: !options.no_faults,
+            injects_faults: !options.no_faults,
             expected: ledger::reference(&events),
             events,
         })
     }
 
     /// Selects the kinds of faults to inject, from those that the fleet supports.
-    pub(crate) fn kinds(&self, all: &'static [Fault]) -> &'static [Fault] {
-        if self.faults { all } else { &[] }
+    pub(crate) fn kinds(&self, supported: &'static [Fault]) -> &'static [Fault] {
+        if self.injects_faults { supported } else { &[] }
     }
 
     /// Computes the fault schedule.
@@ -76,7 +76,7 @@ impl Run {
         kinds: &[Fault],
         duration: Duration,
         ttl: Duration,
-    ) -> Vec<Planned> {
+    ) -> Vec<PlannedFault> {
         faults::schedule(self.seed, kinds, duration, ttl)
     }
 

@@ -7,7 +7,7 @@ use crate::state::{ShardState, State};
 use crate::world::World;
 
 /// The window over which the rate of saved events is measured.
-const RATE_OVER: Duration = Duration::from_secs(4);
+const RATE_WINDOW: Duration = Duration::from_secs(4);
 
 /// Builds a [`State`] from the world on request.
 pub(crate) struct Sampler {
@@ -17,13 +17,19 @@ pub(crate) struct Sampler {
     pace: String,
     /// How long the input keeps producing events.
     duration: Duration,
-    /// Recent samples of the time and the number of saved events.
-    saved: VecDeque<(Duration, usize)>,
+    /// Recent samples, oldest first.
+    samples: VecDeque<Sample>,
+}
+
+/// The number of events that had been saved at one time.
+struct Sample {
+    at: Duration,
+    saved: usize,
 }
 
 impl Sampler {
     pub(crate) fn new(world: World, seed: u64, pace: String, duration: Duration) -> Self {
-        Self { world, seed, pace, duration, saved: VecDeque::new() }
+        Self { world, seed, pace, duration, samples: VecDeque::new() }
     }
 
     /// Returns a snapshot of the current state.
@@ -69,12 +75,12 @@ impl Sampler {
 
     #[expect(clippy::cast_precision_loss, reason = "only used for display")]
     fn rate(&mut self, now: Duration, saved: usize) -> f64 {
-        self.saved.push_back((now, saved));
-        while self.saved.len() > 2 && self.saved[1].0 + RATE_OVER <= now {
-            self.saved.pop_front();
+        self.samples.push_back(Sample { at: now, saved });
+        while self.samples.len() > 2 && self.samples[1].at + RATE_WINDOW <= now {
+            self.samples.pop_front();
         }
-        let (since, before) = self.saved[0];
-        let passed = now.saturating_sub(since).as_secs_f64();
-        if passed > 0.0 { (saved - before) as f64 / passed } else { 0.0 }
+        let oldest = &self.samples[0];
+        let elapsed = now.saturating_sub(oldest.at).as_secs_f64();
+        if elapsed > 0.0 { (saved - oldest.saved) as f64 / elapsed } else { 0.0 }
     }
 }

@@ -11,7 +11,7 @@ use crate::state::{State, thousands};
 use crate::terminal::Terminal;
 
 /// The frame rate, in frames per second of real time.
-const FRAMES: f64 = 20.0;
+const FRAME_RATE: f64 = 20.0;
 
 /// Virtual time between two snapshots at unlimited speed.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -41,7 +41,7 @@ enum Surface {
 /// Maps virtual time to real time.
 struct Pace {
     began: Instant,
-    times: f64,
+    speedup: f64,
 }
 
 impl Screen {
@@ -65,7 +65,7 @@ impl Screen {
         match &self.pace {
             None if matches!(self.surface, Surface::Recording(_)) => RECORDING_INTERVAL,
             None => POLL_INTERVAL,
-            Some(pace) => Duration::from_secs_f64((pace.times / FRAMES).max(0.001)),
+            Some(pace) => Duration::from_secs_f64((pace.speedup / FRAME_RATE).max(0.001)),
         }
     }
 
@@ -95,13 +95,13 @@ impl Pace {
     fn of(speed: Speed) -> Option<Self> {
         match speed {
             Speed::Max => None,
-            Speed::Times(times) => Some(Self { began: Instant::now(), times }),
+            Speed::Times(speedup) => Some(Self { began: Instant::now(), speedup }),
         }
     }
 
     /// Returns how long to wait for real time to catch up with virtual time.
     fn wait(&self, now: Duration) -> Duration {
-        let due = Duration::from_secs_f64(now.as_secs_f64() / self.times);
+        let due = Duration::from_secs_f64(now.as_secs_f64() / self.speedup);
         due.saturating_sub(self.began.elapsed())
     }
 }
@@ -136,25 +136,26 @@ fn ends_the_run(key: KeyEvent) -> bool {
 /// Plain-text output, which tracks what it has already printed.
 struct Lines<W> {
     out: W,
-    log: usize,
-    tenths: usize,
+    printed_entries: usize,
+    printed_tenths: usize,
 }
 
 impl<W: Write> Lines<W> {
     fn new(out: W) -> Self {
-        Self { out, log: 0, tenths: 0 }
+        Self { out, printed_entries: 0, printed_tenths: 0 }
     }
 
     fn print(&mut self, state: &State) -> io::Result<()> {
         let out = &mut self.out;
-        for line in &state.log[self.log..] {
+        for line in &state.log[self.printed_entries..] {
             writeln!(out, "{:>7.2} {}", line.at.as_secs_f64(), line.text)?;
         }
-        self.log = state.log.len();
+        self.printed_entries = state.log.len();
+
         // Print progress every 10%.
         let tenths = state.saved * 10 / state.total.max(1);
-        if tenths > self.tenths {
-            self.tenths = tenths;
+        if tenths > self.printed_tenths {
+            self.printed_tenths = tenths;
             writeln!(
                 out,
                 "{:>7.2} {} of {} events saved",

@@ -18,8 +18,7 @@ pub(crate) struct State {
     pub(crate) total: usize,
     /// The recent rate of saved events, per virtual second.
     pub(crate) rate: f64,
-    /// The current planner and its token.
-    pub(crate) planner: Option<(String, u64)>,
+    pub(crate) planner: Option<Planner>,
     /// The number of planner terms so far.
     pub(crate) terms: usize,
     pub(crate) handoffs: usize,
@@ -36,6 +35,13 @@ impl State {
     pub(crate) fn shards_of(&self, node: usize) -> usize {
         self.shards.iter().filter(|shard| shard.owner == Some(node)).count()
     }
+}
+
+/// The node that holds the planner's lease.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Planner {
+    pub(crate) name: String,
+    pub(crate) token: u64,
 }
 
 /// The displayed state of a node.
@@ -119,7 +125,7 @@ pub(crate) enum Tone {
     /// Informational.
     Plain,
     /// A guarantee was violated.
-    Wrong,
+    Violation,
 }
 
 /// Formats a duration as minutes and seconds, such as `2:07`.
@@ -129,9 +135,9 @@ pub(crate) fn minutes(duration: Duration) -> String {
 }
 
 /// Formats a count with its noun: `1 shard`, `1,000 shards`.
-pub(crate) fn counted(number: usize, thing: &str) -> String {
+pub(crate) fn counted(number: usize, noun: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
-    format!("{} {thing}{plural}", thousands(number))
+    format!("{} {noun}{plural}", thousands(number))
 }
 
 /// Formats a number with thousands separators: `9,208`.

@@ -15,8 +15,7 @@ use crate::view::{self, Line, Size};
 
 /// The alternate screen in raw mode. The terminal is restored on drop, and on a panic.
 pub(crate) struct Terminal {
-    /// The previous frame.
-    shown: Vec<Line>,
+    previous_frame: Vec<Line>,
     size: Option<Size>,
 }
 
@@ -24,13 +23,13 @@ impl Terminal {
     pub(crate) fn open() -> io::Result<Self> {
         // Restore the terminal before printing the panic message. Otherwise, the message would be
         // lost when we leave the alternate screen.
-        let report = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
             restore();
-            report(panic);
+            previous_hook(panic);
         }));
         terminal::enable_raw_mode()?;
-        let opened = Self { shown: Vec::new(), size: None };
+        let opened = Self { previous_frame: Vec::new(), size: None };
         execute!(io::stdout(), EnterAlternateScreen, DisableLineWrap, Hide)?;
         Ok(opened)
     }
@@ -40,17 +39,19 @@ impl Terminal {
     pub(crate) fn draw(&mut self, state: &State) -> io::Result<()> {
         let (width, height) = terminal::size()?;
         let size = Size { width: width.into(), height: height.into() };
-        if self.size.replace(size) != Some(size) {
-            self.shown.clear();
+        if self.size != Some(size) {
+            self.size = Some(size);
+            self.previous_frame.clear();
         }
+
         let lines = view::draw(size, state);
         let mut frame = Vec::new();
         for (row, line) in (0..height).zip(&lines) {
-            if self.shown.get(usize::from(row)) != Some(line) {
+            if self.previous_frame.get(usize::from(row)) != Some(line) {
                 queue!(frame, MoveTo(0, row), Print(line))?;
             }
         }
-        self.shown = lines;
+        self.previous_frame = lines;
         let mut out = io::stdout().lock();
         out.write_all(&frame)?;
         out.flush()

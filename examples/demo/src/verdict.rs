@@ -16,9 +16,16 @@ pub(crate) struct Verdict {
 
 #[derive(Debug, Clone)]
 struct Finding {
-    /// Whether the check passed, or `None` for a statistic.
-    right: Option<bool>,
+    status: Status,
     text: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Status {
+    Passed,
+    Failed,
+    /// The finding is informational, and can't fail.
+    Statistic,
 }
 
 /// The inputs to the final checks.
@@ -44,17 +51,17 @@ impl Verdict {
 
     /// Returns whether every check passed.
     pub(crate) fn is_equal(&self) -> bool {
-        self.findings.iter().all(|finding| finding.right != Some(false))
+        self.findings.iter().all(|finding| finding.status != Status::Failed)
     }
 }
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Finding { right, text } in &self.findings {
-            let mark = match right {
-                Some(true) => "ok  ",
-                Some(false) => "FAIL",
-                None => "    ",
+        for Finding { status, text } in &self.findings {
+            let mark = match status {
+                Status::Passed => "ok  ",
+                Status::Failed => "FAIL",
+                Status::Statistic => "    ",
             };
             writeln!(f, "{mark} {text}")?;
         }
@@ -63,8 +70,9 @@ impl fmt::Display for Verdict {
     }
 }
 
-fn checked(right: bool, text: String) -> Finding {
-    Finding { right: Some(right), text }
+fn checked(passed: bool, text: String) -> Finding {
+    let status = if passed { Status::Passed } else { Status::Failed };
+    Finding { status, text }
 }
 
 fn totals(evidence: &Evidence<'_>) -> Finding {
@@ -102,7 +110,7 @@ fn totals(evidence: &Evidence<'_>) -> Finding {
 }
 
 fn order(evidence: &Evidence<'_>) -> Finding {
-    let wrong = evidence
+    let wrong_shards = evidence
         .expected
         .iter()
         .zip(evidence.found)
@@ -110,19 +118,19 @@ fn order(evidence: &Evidence<'_>) -> Finding {
         .count();
     let events: usize = evidence.found.iter().map(|ledger| ledger.folded).sum();
     let reprocessed = evidence.record.observer.stats().folded.saturating_sub(events);
-    let text = match wrong {
+    let text = match wrong_shards {
         0 => format!(
             "{} counted exactly once, in order ({} reprocessed)",
             counted(events, "event"),
             thousands(reprocessed)
         ),
-        wrong => format!(
+        wrong_shards => format!(
             "{} out of {} had missing, duplicated or reordered events",
-            counted(wrong, "shard"),
+            counted(wrong_shards, "shard"),
             evidence.found.len()
         ),
     };
-    checked(wrong == 0, text)
+    checked(wrong_shards == 0, text)
 }
 
 fn overlaps(evidence: &Evidence<'_>) -> Finding {
@@ -141,41 +149,42 @@ fn late_writes(evidence: &Evidence<'_>) -> Finding {
 /// Checks that each kind of fault was injected. Except for joins, each kind must also have hit a
 /// node that owned shards.
 fn faults(evidence: &Evidence<'_>) -> Finding {
-    let mut right = true;
+    let mut passed = true;
     let mut words = Vec::new();
     for fault in evidence.faults {
-        let hits = evidence.record.faults.get(fault).copied().unwrap_or_default();
-        right &= hits.times > 0 && (*fault == Fault::Join || hits.at_work > 0);
+        let injections = evidence.record.faults.get(fault).copied().unwrap_or_default();
+        let was_exercised = *fault == Fault::Join || injections.under_load > 0;
+        passed &= injections.times > 0 && was_exercised;
         let (count, word) = match fault {
-            Fault::Join => (hits.times, "joined"),
-            Fault::Leave => (hits.at_work, "leaves"),
-            Fault::Crash => (hits.at_work, "crashes"),
-            Fault::Pause => (hits.at_work, "pauses"),
-            Fault::Cut => (hits.at_work, "disconnects"),
+            Fault::Join => (injections.times, "joined"),
+            Fault::Leave => (injections.under_load, "leaves"),
+            Fault::Crash => (injections.under_load, "crashes"),
+            Fault::Pause => (injections.under_load, "pauses"),
+            Fault::Cut => (injections.under_load, "disconnects"),
         };
         words.push(format!("{count} {word}"));
     }
     let text = format!("faults injected under load: {}", words.join(", "));
-    checked(right, text)
+    checked(passed, text)
 }
 
 fn stats(evidence: &Evidence<'_>) -> [Finding; 3] {
     let Evidence { record, .. } = evidence;
-    let seen = record.observer.stats();
-    let figure = |text| Finding { right: None, text };
+    let stats = record.observer.stats();
+    let statistic = |text| Finding { status: Status::Statistic, text };
     [
-        figure(format!(
+        statistic(format!(
             "{} ({} graceful); longest time without an owner: {:.1} s",
-            counted(seen.handoffs, "handoff"),
-            seen.drained,
-            seen.longest_unowned.as_secs_f64()
+            counted(stats.handoffs, "handoff"),
+            stats.drained,
+            stats.longest_unowned.as_secs_f64()
         )),
-        figure(format!(
+        statistic(format!(
             "{} moved (minimum possible: {})",
             counted(record.moves.moved(), "shard"),
-            record.moves.least()
+            record.moves.minimum()
         )),
-        figure(format!(
+        statistic(format!(
             "{}: {}",
             counted(record.terms.len(), "planner term"),
             record.terms.join(", ")
@@ -185,13 +194,14 @@ fn stats(evidence: &Evidence<'_>) -> [Finding; 3] {
 
 /// Describes the first few violations, which are enough to see what happened.
 fn violations(evidence: &Evidence<'_>) -> Vec<Finding> {
-    const SHOWN: usize = 20;
+    const MAX_SHOWN: usize = 20;
     let violations = evidence.record.observer.violations();
+    let failure = |text| Finding { status: Status::Failed, text };
     let mut findings: Vec<Finding> =
-        violations.iter().take(SHOWN).map(|text| checked(false, text.clone())).collect();
-    if violations.len() > SHOWN {
-        let rest = violations.len() - SHOWN;
-        findings.push(checked(false, format!("and {rest} more")));
+        violations.iter().take(MAX_SHOWN).cloned().map(failure).collect();
+    if violations.len() > MAX_SHOWN {
+        let rest = violations.len() - MAX_SHOWN;
+        findings.push(failure(format!("and {rest} more")));
     }
     findings
 }
@@ -200,7 +210,7 @@ fn violations(evidence: &Evidence<'_>) -> Vec<Finding> {
 mod tests {
     use super::*;
     use crate::input::Event;
-    use crate::world::Hits;
+    use crate::world::Injections;
 
     fn ledger(seqs: &[u64]) -> Ledger {
         let mut ledger = Ledger::new();
@@ -254,7 +264,7 @@ mod tests {
     fn faults_must_hit_busy_nodes() {
         let mut record = Record::new(1);
         for fault in Fault::ALL {
-            let hits = Hits { times: 2, at_work: usize::from(fault != Fault::Pause) };
+            let hits = Injections { times: 2, under_load: usize::from(fault != Fault::Pause) };
             record.faults.insert(fault, hits);
         }
         let verdict = judge(&record, &[1, 2, 3], &Fault::ALL);

@@ -10,13 +10,12 @@ mod text;
 
 use crossterm::style::{Color, Stylize};
 
-use crate::state::{LogLine, State, Tone, fraction, minutes, thousands};
+use crate::state::{LogLine, Planner, State, Tone, fraction, minutes, thousands};
 
 pub(crate) use text::{Line, Size};
 use text::{Span, fill, panel, span};
 
-/// The height of the header.
-const HEADER: usize = 3;
+const HEADER_HEIGHT: usize = 3;
 
 /// Terminals smaller than this show a text-only summary.
 const SMALL: Size = Size { width: 60, height: 14 };
@@ -27,7 +26,7 @@ const LARGE: Size = Size { width: 130, height: 30 };
 /// Renders the state as lines of text that exactly fill `size`.
 pub(crate) fn draw(size: Size, state: &State) -> Vec<Line> {
     let fits = |min: Size| size.width >= min.width && size.height >= min.height;
-    let [_, body] = size.split_rows(HEADER);
+    let [_, body] = size.split_rows(HEADER_HEIGHT);
     let lines = if fits(LARGE) {
         [header(size.width, state), large(body, state)].concat()
     } else if fits(SMALL) {
@@ -52,7 +51,7 @@ fn medium(size: Size, state: &State) -> Vec<Line> {
 
 /// Draws a text-only summary, with the most important lines first.
 fn small(height: usize, state: &State) -> Vec<Line> {
-    let planner = state.planner.as_ref().map_or("none", |(name, _)| name);
+    let planner = state.planner.as_ref().map_or("none", |planner| &planner.name);
     let percent = 100.0 * fraction(state.saved, state.total);
     let now = minutes(state.now);
     let total = thousands(state.total);
@@ -101,7 +100,7 @@ fn progress_line(state: &State, width: usize) -> Line {
 
 fn facts_line(state: &State) -> Line {
     let planner = match &state.planner {
-        Some((name, _)) => span(format!("★ {name}")).bold().dark_yellow(),
+        Some(Planner { name, .. }) => span(format!("★ {name}")).bold().dark_yellow(),
         None => span("none").bold().dark_red(),
     };
     let overlaps = span(format!("overlaps {}", state.overlaps));
@@ -125,8 +124,8 @@ fn shard_bars(size: Size, state: &State) -> Vec<Line> {
     const LABEL_WIDTH: usize = 20;
     const MIN_BAR_WIDTH: usize = 10;
     let Size { width, height } = size.inner();
-    let most = (width / (LABEL_WIDTH + MIN_BAR_WIDTH)).max(1);
-    let columns = state.shards.len().div_ceil(height.max(1)).clamp(1, most);
+    let max_columns = (width / (LABEL_WIDTH + MIN_BAR_WIDTH)).max(1);
+    let columns = state.shards.len().div_ceil(height.max(1)).clamp(1, max_columns);
     let room = (width / columns).saturating_sub(LABEL_WIDTH);
     let rows = state.shards.len().div_ceil(columns);
     let line = |row: usize| {
@@ -167,7 +166,7 @@ fn log_line(line: &LogLine) -> Line {
         Tone::Good => text.dark_green(),
         Tone::Bad => text.dark_yellow(),
         Tone::Plain => text,
-        Tone::Wrong => text.dark_red().bold(),
+        Tone::Violation => text.dark_red().bold(),
     };
     Line(vec![span(format!("{:>5} ", minutes(line.at))).dim(), text])
 }

@@ -9,24 +9,23 @@ use tokio::time::sleep;
 
 use crate::fleet::{GROUP, KEYSPACE};
 use crate::ledger::Ledger;
-use crate::observer::LateWrite;
-use crate::state::{Tone, counted};
+use crate::observer::{LateWrite, WriteOutcome};
+use crate::state::{Planner, Tone, counted};
 use crate::world::World;
 
 /// The fallback polling interval for state that has change notifications.
-const POLL: Duration = Duration::from_secs(1);
+const FALLBACK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The store that the fleet writes to.
 pub(crate) trait Store: Send + Sync + 'static {
     /// Returns the observer's own connection.
     fn backend(&self) -> &Backend;
 
-    /// Simulates a delayed write from a stopped member. Returns whether the store accepted it,
-    /// which would be a violation.
+    /// Simulates a delayed write from a stopped member. The store must reject it.
     fn write_late(
         &self,
         late_write: &LateWrite,
-    ) -> impl Future<Output = anyhow::Result<bool>> + Send;
+    ) -> impl Future<Output = anyhow::Result<WriteOutcome>> + Send;
 
     /// Reads each shard's final ledger and fences out any further writes.
     fn ledgers(&self, shards: usize) -> impl Future<Output = anyhow::Result<Vec<Ledger>>> + Send;
@@ -55,7 +54,7 @@ impl<S: Store> Watch<S> {
 
     async fn poll_store(&self) -> anyhow::Result<()> {
         loop {
-            self.see_planner().await?;
+            self.record_planner().await?;
             self.send_late_writes().await?;
             sleep(self.interval).await;
         }
@@ -69,27 +68,27 @@ impl<S: Store> Watch<S> {
             .assignments
             .as_ref()
             .context("the backend does not support assignments")?;
-        let mut known = None;
+        let mut epoch = None;
         loop {
             if let Some(stored) = store.load(&self.group, &self.keyspace).await?
-                && known != Some(stored.epoch)
+                && epoch != Some(stored.epoch)
             {
-                known = Some(stored.epoch);
-                self.see_document(&stored)?;
+                epoch = Some(stored.epoch);
+                self.record_document(&stored)?;
             }
             tokio::select! {
                 biased;
-                changed = store.changed(&self.group, &self.keyspace, known) => changed?,
-                () = sleep(POLL) => {}
+                changed = store.changed(&self.group, &self.keyspace, epoch) => changed?,
+                () = sleep(FALLBACK_POLL_INTERVAL) => {}
             }
         }
     }
 
-    fn see_document(&self, stored: &StoredDocument) -> anyhow::Result<()> {
+    fn record_document(&self, stored: &StoredDocument) -> anyhow::Result<()> {
         let document = Document::decode(stored.epoch, &stored.document)?;
         let mut record = self.world.record();
         let before = record.moves.moved();
-        record.moves.see(&document);
+        record.moves.observe(&document);
         let moved = record.moves.moved() - before;
         record.draining =
             document.slots.iter().map(|slot| matches!(slot, Slot::Revoking { .. })).collect();
@@ -100,20 +99,22 @@ impl<S: Store> Watch<S> {
         Ok(())
     }
 
-    async fn see_planner(&self) -> anyhow::Result<()> {
+    async fn record_planner(&self) -> anyhow::Result<()> {
         let Some(locks) = &self.store.backend().locks else {
             return Ok(());
         };
         let key = Key::scoped(&self.group, "planner", KEYSPACE);
-        let planner =
-            locks.holder(&key).await?.map(|holder| (holder.owner.to_string(), holder.token.get()));
+        let planner = locks
+            .holder(&key)
+            .await?
+            .map(|holder| Planner { name: holder.owner.to_string(), token: holder.token.get() });
 
         let mut record = self.world.record();
         if record.planner == planner {
             return Ok(());
         }
         record.planner.clone_from(&planner);
-        let Some((name, _)) = planner else {
+        let Some(Planner { name, .. }) = planner else {
             return Ok(());
         };
         record.terms.push(name.clone());
@@ -127,8 +128,8 @@ impl<S: Store> Watch<S> {
     async fn send_late_writes(&self) -> anyhow::Result<()> {
         let late_writes = self.world.record().observer.late_writes();
         for late_write in late_writes {
-            let accepted = self.store.write_late(&late_write).await?;
-            self.world.record().observer.record_late_write(&late_write, !accepted);
+            let outcome = self.store.write_late(&late_write).await?;
+            self.world.record().observer.record_late_write(&late_write, outcome);
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use coordinator_node::{Lost, OwnedShard, WorkResult};
 use tokio::time::sleep;
 
 use crate::ledger::Ledger;
-use crate::observer::{OwnershipId, Trust};
+use crate::observer::{Ending, OwnershipId, Trust};
 use crate::world::World;
 
 /// The simulated processing time per event, so that faults can interrupt a batch.
@@ -69,17 +69,17 @@ impl<'a> Ownership<'a> {
     }
 
     fn drained(&self) {
-        self.end(true);
+        self.end(Ending::Drained);
     }
 
-    fn end(&self, drained: bool) {
+    fn end(&self, ending: Ending) {
         let now = self.world.now();
-        self.world.record().observer.ended(now, self.id, drained);
+        self.world.record().observer.ended(now, self.id, ending);
     }
 }
 
 impl Drop for Ownership<'_> {
     fn drop(&mut self) {
-        self.end(false);
+        self.end(Ending::Interrupted);
     }
 }

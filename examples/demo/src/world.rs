@@ -10,7 +10,7 @@ use crate::faults::Fault;
 use crate::moves::Moves;
 use crate::observer::{Observer, OwnershipId};
 use crate::source::Source;
-use crate::state::{LogLine, NodeState, Phase, Tone};
+use crate::state::{LogLine, NodeState, Phase, Planner, Tone};
 
 /// A handle to the shared state. Cheap to clone.
 #[derive(Clone)]
@@ -28,21 +28,20 @@ pub(crate) struct Record {
     pub(crate) nodes: Vec<NodeState>,
     /// Whether each shard is being revoked.
     pub(crate) draining: Vec<bool>,
-    /// The current planner and its token.
-    pub(crate) planner: Option<(String, u64)>,
+    pub(crate) planner: Option<Planner>,
     /// The name of the node that was planner in each term.
     pub(crate) terms: Vec<String>,
     /// Injection counts for each kind of fault.
-    pub(crate) faults: BTreeMap<Fault, Hits>,
+    pub(crate) faults: BTreeMap<Fault, Injections>,
     pub(crate) log: Vec<LogLine>,
 }
 
 /// How many times a fault was injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Hits {
+pub(crate) struct Injections {
     pub(crate) times: usize,
     /// How many times the fault hit a node that owned shards.
-    pub(crate) at_work: usize,
+    pub(crate) under_load: usize,
 }
 
 impl World {
@@ -57,7 +56,7 @@ impl World {
     }
 
     /// Converts an offset from the start of the run to an `Instant`.
-    pub(crate) fn moment(&self, after: Duration) -> Instant {
+    pub(crate) fn instant_at(&self, after: Duration) -> Instant {
         self.began + after
     }
 
@@ -82,9 +81,9 @@ impl World {
     }
 
     /// Records and logs a violated guarantee.
-    pub(crate) fn violated(&self, what: String) {
-        self.log(Tone::Wrong, what.as_str());
-        self.record().observer.violated(what);
+    pub(crate) fn violated(&self, description: String) {
+        self.log(Tone::Violation, description.as_str());
+        self.record().observer.violated(description);
     }
 
     /// Sets a node's phase.
@@ -114,11 +113,11 @@ impl Record {
     }
 
     /// Records that the store has accepted a node's events up to `position`.
-    pub(crate) fn saved(&mut self, ownership: OwnershipId, node: &str, position: usize) {
+    pub(crate) fn saved(&mut self, ownership: OwnershipId, name: &str, position: usize) {
         let before = self.observer.saved_total();
         self.observer.saved(ownership, position);
         let added = self.observer.saved_total() - before;
-        if let Some(node) = self.nodes.iter_mut().find(|known| known.name == node) {
+        if let Some(node) = self.nodes.iter_mut().find(|node| node.name == name) {
             node.saved += added;
         }
     }

@@ -44,13 +44,13 @@ pub(super) fn read<const N: usize>(
         lines(&text, *separator)
             .flatten()
             .find(Line::is_header)
-            .map_or(0, |header| header.names(&columns))
+            .map_or(0, |header| header.count_matches(&columns))
     };
     let separator = SEPARATORS.into_iter().max_by_key(columns_found).unwrap_or(b',');
 
-    let all: Vec<Line> = lines(&text, separator).collect::<Result<_, _>>()?;
-    let titles = all.iter().position(Line::is_header).unwrap_or(0);
-    let [header, rows @ ..] = &all[titles..] else {
+    let records: Vec<Line> = lines(&text, separator).collect::<Result<_, _>>()?;
+    let header_index = records.iter().position(Line::is_header).unwrap_or(0);
+    let [header, rows @ ..] = &records[header_index..] else {
         return Ok(Vec::new());
     };
     let indices = header.indices(columns)?;
@@ -91,17 +91,17 @@ struct Line {
 }
 
 impl Line {
-    fn filled(&self) -> usize {
+    fn filled_count(&self) -> usize {
         self.values.iter().filter(|value| !value.is_empty()).count()
     }
 
     /// Returns whether this could be the header. A title line has only one value.
     fn is_header(&self) -> bool {
-        self.filled() > 1
+        self.filled_count() > 1
     }
 
     /// Counts the values that match one of the given column names.
-    fn names(&self, columns: &[&str]) -> usize {
+    fn count_matches(&self, columns: &[&str]) -> usize {
         self.values
             .iter()
             .filter(|value| columns.iter().any(|name| value.eq_ignore_ascii_case(name)))
@@ -159,7 +159,7 @@ fn lines(text: &str, separator: u8) -> impl Iterator<Item = Result<Line, TableEr
         .delimiter(separator)
         .from_reader(text.as_bytes());
     iter::from_fn(move || read_line(&mut reader, text).transpose())
-        .filter(|line| line.as_ref().map_or(true, |line| line.filled() > 0))
+        .filter(|line| line.as_ref().map_or(true, |line| line.filled_count() > 0))
 }
 
 /// Reads the next line, or returns `None` at EOF.
@@ -171,10 +171,11 @@ fn read_line(reader: &mut csv::Reader<&[u8]>, text: &str) -> Result<Option<Line>
     if !reader.read_record(&mut record)? {
         return Ok(None);
     }
-    let read = &text[offset(&start)..offset(reader.position())];
+
+    let consumed = &text[offset(&start)..offset(reader.position())];
     // The reader skips empty lines.
-    let raw = read.trim_start_matches('\n');
-    let number = start.line() + (read.len() - raw.len()) as u64;
+    let raw = consumed.trim_start_matches('\n');
+    let number = start.line() + (consumed.len() - raw.len()) as u64;
     let raw = raw.trim_end();
     if raw.contains('\n') && raw.matches('"').count() % 2 == 1 {
         // An unclosed quote may have swallowed the following rows.

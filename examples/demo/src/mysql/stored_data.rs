@@ -9,7 +9,7 @@ use sqlx::{AssertSqlSafe, MySqlPool, MySqlTransaction, QueryBuilder};
 
 use crate::input::Event;
 use crate::ledger::Ledger;
-use crate::observer::LateWrite;
+use crate::observer::{LateWrite, WriteOutcome};
 use crate::on_store::FakeGuard;
 use crate::watch::Store;
 
@@ -82,7 +82,7 @@ impl StoredData {
     async fn ledger(&self, shard: usize) -> anyhow::Result<Ledger> {
         let Commits { pool, table } = &self.commits;
         let mut tx = pool.begin().await?;
-        let position = FakeGuard::last(shard, &self.store)?.load_in(&mut tx).await?;
+        let position = FakeGuard::highest(shard, &self.store)?.load_in(&mut tx).await?;
         tx.commit().await?;
         let select = format!("select {COLUMNS} from {table} where shard = {shard} order by id");
         let rows: Vec<(u16, _, _, _, _, _)> =
@@ -103,8 +103,8 @@ impl Store for StoredData {
 
     /// Writes in a transaction, just as the shard's owner does, so a rejected save must also roll
     /// back the row.
-    async fn write_late(&self, late_write: &LateWrite) -> anyhow::Result<bool> {
-        let late = FakeGuard::late(late_write, &self.store)?;
+    async fn write_late(&self, late_write: &LateWrite) -> anyhow::Result<WriteOutcome> {
+        let guard = FakeGuard::late(late_write, &self.store)?;
         let event = Event {
             seq: 0,
             author: late_write.member.clone(),
@@ -114,12 +114,14 @@ impl Store for StoredData {
         };
         let mut tx = self.commits.pool.begin().await?;
         self.commits.insert(&mut tx, late_write.shard, vec![&event]).await?;
-        match late.save_in(&mut tx, 0).await {
+        match guard.save_in(&mut tx, 0).await {
             Ok(()) => {
                 tx.commit().await?;
-                Ok(true)
+                Ok(WriteOutcome::Accepted)
             }
-            Err(FenceError::Refused { higher, .. }) if higher > late_write.token => Ok(false),
+            Err(FenceError::Refused { higher, .. }) if higher > late_write.token => {
+                Ok(WriteOutcome::Rejected)
+            }
             Err(error) => Err(error.into()),
         }
     }

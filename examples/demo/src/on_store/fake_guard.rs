@@ -19,16 +19,16 @@ pub(crate) struct FakeGuard {
 
 impl FakeGuard {
     /// Creates a guard with the highest possible token, which fences out all other writers.
-    pub(crate) fn last(shard: usize, store: &StoreId) -> anyhow::Result<Self> {
-        Self::held(shard, "observer", FencingToken::new(NUMBER_LIMIT - 1), store)
+    pub(crate) fn highest(shard: usize, store: &StoreId) -> anyhow::Result<Self> {
+        Self::new(shard, "observer", FencingToken::new(NUMBER_LIMIT - 1), store)
     }
 
     /// Creates a guard with a stopped owner's stale token.
     pub(crate) fn late(late_write: &LateWrite, store: &StoreId) -> anyhow::Result<Self> {
-        Self::held(late_write.shard, &late_write.member, late_write.token, store)
+        Self::new(late_write.shard, &late_write.member, late_write.token, store)
     }
 
-    fn held(
+    fn new(
         shard: usize,
         owner: &str,
         token: FencingToken,

@@ -13,13 +13,13 @@ use coordinator_node::{Backend, Lost, Node, OwnedShard, ShardConfig, WorkResult}
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::report::{ReportKind, machine_time};
+use super::report::{ReportKind, monotonic_time};
 use super::reporter::{Ownership, Reporter};
-use super::{DRAIN, DURATION, TTL};
+use super::{DRAIN_TIMEOUT, DURATION, TTL};
 use crate::fleet::{GROUP, KEYSPACE};
 use crate::options::{Options, StoreUrl};
 use crate::run::Run;
-use crate::source::{Source, Timed};
+use crate::source::{Source, TimedEvent};
 use crate::{postgres, redis};
 
 /// The simulated processing time per event, so that faults can interrupt a batch.
@@ -54,7 +54,7 @@ impl Tools {
 }
 
 /// Simulates the time it takes to process a batch.
-pub(crate) async fn simulate_work(batch: &[Timed], ownership: &Ownership) {
+pub(crate) async fn simulate_work(batch: &[TimedEvent], ownership: &Ownership) {
     for _ in batch {
         sleep(WORK_PER_EVENT).await;
         ownership.folded();
@@ -97,11 +97,11 @@ impl FromStr for Setup {
 /// Runs a node until stdin closes.
 pub(crate) fn run_node(name: &str, options: &Options) -> ExitCode {
     let reporter = Reporter::default();
-    let panicked = reporter.clone();
+    let panic_reporter = reporter.clone();
     std::panic::set_hook(Box::new(move |panic| {
-        panicked.send_report(ReportKind::Failed(panic.to_string()));
+        panic_reporter.send_report(ReportKind::Failed(panic.to_string()));
     }));
-    match live(name, options, &reporter) {
+    match try_run_node(name, options, &reporter) {
         Ok(()) => {
             reporter.send_report(ReportKind::Left);
             ExitCode::SUCCESS
@@ -113,16 +113,17 @@ pub(crate) fn run_node(name: &str, options: &Options) -> ExitCode {
     }
 }
 
-fn live(name: &str, options: &Options, reporter: &Reporter) -> anyhow::Result<()> {
+fn try_run_node(name: &str, options: &Options, reporter: &Reporter) -> anyhow::Result<()> {
     end_with_parent()?;
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line)?;
     let setup: Setup = line.parse()?;
     let run = Run::prepare(options)?;
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         tokio::spawn(reporter.clone().keep_reporting());
-        match StoreUrl::at(&setup.url)? {
+        match StoreUrl::parse(&setup.url)? {
             StoreUrl::Redis(_) => serve::<redis::Projector>(name, run, setup, reporter).await,
             StoreUrl::Postgres(_) => serve::<postgres::Projector>(name, run, setup, reporter).await,
             #[cfg(feature = "mysql")]
@@ -156,7 +157,7 @@ fn end_with_parent() -> io::Result<()> {
     Ok(())
 }
 
-async fn serve<D: Projector>(
+async fn serve<P: Projector>(
     name: &str,
     run: Run,
     setup: Setup,
@@ -166,18 +167,18 @@ async fn serve<D: Projector>(
         source: Source::new(instant(setup.began), DURATION, run.events),
         reporter: reporter.clone(),
     };
-    let (projector, backend) = D::open(&setup, name, tools).await?;
+    let (projector, backend) = P::open(&setup, name, tools).await?;
     let node = Node::builder(GROUP)
         .member(name)
         .backend(backend)
         .ttl(TTL)
-        .drain_timeout(DRAIN)
+        .drain_timeout(DRAIN_TIMEOUT)
         .shutdown_on(end_of_input())
         .start()
         .await?;
     reporter.send_report(ReportKind::Live);
 
-    let config = ShardConfig::new(KEYSPACE, run.shards.get()).drain_timeout(DRAIN);
+    let config = ShardConfig::new(KEYSPACE, run.shards.get()).drain_timeout(DRAIN_TIMEOUT);
     let projector = Arc::new(projector);
     node.sharding(config).run(move |shard| project_and_report(shard, projector)).await?;
     node.shutdown().await?;
@@ -185,36 +186,36 @@ async fn serve<D: Projector>(
 }
 
 /// Projects a shard, and reports any failure other than losing the shard. Failed work is retried.
-async fn project_and_report<D: Projector>(shard: OwnedShard, projector: Arc<D>) -> WorkResult {
+async fn project_and_report<P: Projector>(shard: OwnedShard, projector: Arc<P>) -> WorkResult {
     let view = shard.view();
     let index = usize::from(shard.id().get());
-    let done = projector.project(shard).await;
-    if let Err(error) = &done
+    let result = projector.project(shard).await;
+    if let Err(error) = &result
         && view.token().is_ok()
     {
         let failed = ReportKind::WorkFailed { shard: index, why: error.to_string() };
         projector.tools().reporter.send_report(failed);
     }
-    done
+    result
 }
 
 /// Converts a monotonic clock reading to an `Instant`.
-fn instant(shown: Duration) -> Instant {
+fn instant(reading: Duration) -> Instant {
     let now = Instant::now();
-    let passed = machine_time().saturating_sub(shown);
-    now.checked_sub(passed).unwrap_or(now)
+    let elapsed = monotonic_time().saturating_sub(reading);
+    now.checked_sub(elapsed).unwrap_or(now)
 }
 
 /// Waits until the parent closes stdin or exits.
 async fn end_of_input() {
-    let (ended, seen) = oneshot::channel::<()>();
+    let (sender, receiver) = oneshot::channel::<()>();
     thread::spawn(move || {
         // Treat a read error as EOF.
         io::copy(&mut io::stdin(), &mut io::sink()).ok();
-        drop(ended);
+        drop(sender);
     });
     // The error is expected: the thread signals by dropping the sender.
-    seen.await.ok();
+    receiver.await.ok();
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ pub(super) struct Processes {
     leaving: Vec<Process>,
     readers: Vec<JoinHandle<()>>,
     /// The number of node names handed out so far.
-    named: usize,
+    name_count: usize,
 }
 
 /// A handle to a node's child process.
@@ -69,7 +69,7 @@ impl Processes {
             running: BTreeMap::new(),
             leaving: Vec::new(),
             readers: Vec::new(),
-            named: 0,
+            name_count: 0,
         }
     }
 
@@ -87,14 +87,15 @@ impl Processes {
             .spawn()?;
 
         let mut keepalive = child.stdin.take();
-        let reported = keepalive.as_mut().map(|keepalive| writeln!(keepalive, "{}", self.setup));
+        let setup_result =
+            keepalive.as_mut().map(|keepalive| writeln!(keepalive, "{}", self.setup));
         let id = self.recorder.started(name);
         if let Some(output) = child.stdout.take() {
             let recorder = self.recorder.clone();
             self.readers.push(thread::spawn(move || listen(&recorder, id, BufReader::new(output))));
         }
         let process = Process { name: name.to_owned(), id, child, keepalive };
-        match reported {
+        match setup_result {
             Some(Err(error)) => Err(error),
             Some(Ok(())) | None => Ok(process),
         }
@@ -128,8 +129,8 @@ fn listen(recorder: &Recorder, id: SourceId, output: impl BufRead) {
 
 impl Fleet for Processes {
     fn new_name(&mut self) -> String {
-        self.named += 1;
-        format!("node-{}", self.named)
+        self.name_count += 1;
+        format!("node-{}", self.name_count)
     }
 
     fn start(&mut self, name: &str) {
@@ -195,8 +196,9 @@ impl Fleet for Processes {
             sleep(POLL_INTERVAL).await;
         }
         for process in &self.leaving {
-            let what = format!("{} did not shut down within {SHUTDOWN_TIMEOUT:?}", process.name);
-            self.world.violated(what);
+            let description =
+                format!("{} did not shut down within {SHUTDOWN_TIMEOUT:?}", process.name);
+            self.world.violated(description);
         }
         // Dropping `self` kills any remaining processes and reads the rest of their output.
     }

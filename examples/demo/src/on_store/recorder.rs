@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use coordinator_node::FencingToken;
 
-use super::report::{Report, ReportKind, machine_time};
-use crate::observer::{OwnershipId, Trust};
+use super::report::{Report, ReportKind, monotonic_time};
+use crate::observer::{Ending, OwnershipId, Trust};
 use crate::state::{Phase, Tone};
 use crate::world::World;
 
@@ -35,7 +35,7 @@ struct Received {
     sources: Vec<Source>,
     /// Pending reports, ordered by timestamp and then by arrival.
     waiting: BTreeMap<(Duration, u64), (SourceId, Event)>,
-    arrived: u64,
+    arrival_count: u64,
 }
 
 /// The recorder's state for one process.
@@ -43,9 +43,9 @@ struct Source {
     name: String,
     state: State,
     /// The timestamp of the process's latest report, or `None` if it hasn't sent one yet.
-    seen: Option<Duration>,
+    last_report_at: Option<Duration>,
     /// Whether the process is expected to exit.
-    may_end: bool,
+    may_exit: bool,
     ownerships: BTreeMap<u64, OwnershipId>,
 }
 
@@ -69,8 +69,8 @@ impl Source {
     /// hasn't reported yet cannot have affected the others.
     fn watermark(&self, now: Duration) -> Option<Duration> {
         match self.state {
-            State::Running | State::Dying { .. } => self.seen,
-            State::Frozen { at } if now < at + GRACE => self.seen,
+            State::Running | State::Dying { .. } => self.last_report_at,
+            State::Frozen { at } if now < at + GRACE => self.last_report_at,
             State::Frozen { .. } | State::Ended => None,
         }
     }
@@ -88,8 +88,8 @@ impl Recorder {
         received.sources.push(Source {
             name: name.to_owned(),
             state: State::Running,
-            seen: None,
-            may_end: false,
+            last_report_at: None,
+            may_exit: false,
             ownerships: BTreeMap::new(),
         });
         SourceId(received.sources.len() - 1)
@@ -97,14 +97,14 @@ impl Recorder {
 
     /// Handles one line of a process's output.
     pub(super) fn on_line(&self, id: SourceId, line: &str) {
-        let Report { at, what } = match line.parse() {
+        let Report { at, kind } = match line.parse() {
             Ok(report) => report,
             Err(error) => return self.world.violated(format!("{error}")),
         };
         let mut received = self.received();
-        received.sources[id.0].seen = Some(at);
-        if what != ReportKind::Tick {
-            received.arrives(at, id, Event::Report(what));
+        received.sources[id.0].last_report_at = Some(at);
+        if kind != ReportKind::Tick {
+            received.enqueue(at, id, Event::Report(kind));
         }
         self.apply_ready(&mut received);
     }
@@ -112,26 +112,26 @@ impl Recorder {
     /// Records that a process has been frozen.
     pub(super) fn frozen(&self, id: SourceId) {
         let mut received = self.received();
-        let at = machine_time();
+        let at = monotonic_time();
         received.sources[id.0].state = State::Frozen { at };
-        received.arrives(at, id, Event::Frozen);
+        received.enqueue(at, id, Event::Frozen);
     }
 
     /// Records that a process is about to resume.
     pub(super) fn thawed(&self, id: SourceId) {
         let mut received = self.received();
-        let at = machine_time();
+        let at = monotonic_time();
         let source = &mut received.sources[id.0];
         source.state = State::Running;
-        source.seen = Some(at);
+        source.last_report_at = Some(at);
     }
 
     /// Records that a process is about to be killed. The store may detect its exit before we do.
     pub(super) fn killed(&self, id: SourceId) {
         let mut received = self.received();
-        let at = machine_time();
+        let at = monotonic_time();
         let source = &mut received.sources[id.0];
-        source.may_end = true;
+        source.may_exit = true;
         if source.state != State::Ended {
             source.state = State::Dying { since: at };
         }
@@ -140,14 +140,14 @@ impl Recorder {
     /// Records that a process has exited and all its output has been read.
     pub(super) fn ended(&self, id: SourceId) {
         let mut received = self.received();
-        let at = machine_time();
+        let at = monotonic_time();
         let source = &mut received.sources[id.0];
         if let State::Dying { since } = std::mem::replace(&mut source.state, State::Ended) {
             // The process was alive at least until its last report.
-            let died = since.max(source.seen.unwrap_or_default());
-            received.arrives(died, id, Event::Killed);
+            let died_at = since.max(source.last_report_at.unwrap_or_default());
+            received.enqueue(died_at, id, Event::Killed);
         }
-        received.arrives(at, id, Event::Ended);
+        received.enqueue(at, id, Event::Ended);
         self.apply_ready(&mut received);
     }
 
@@ -156,12 +156,14 @@ impl Recorder {
     }
 
     fn apply_ready(&self, received: &mut Received) {
-        let now = machine_time();
+        let now = monotonic_time();
         let horizon = received.sources.iter().filter_map(|source| source.watermark(now)).min();
-        while let Some(next) = received.waiting.first_entry()
-            && horizon.is_none_or(|horizon| next.key().0 <= horizon)
-        {
-            let ((at, _), (id, event)) = next.remove_entry();
+        while let Some(next) = received.waiting.first_entry() {
+            let (at, _) = *next.key();
+            if horizon.is_some_and(|horizon| at > horizon) {
+                break;
+            }
+            let (id, event) = next.remove();
             let at = at.saturating_sub(self.began);
             self.record(at, &mut received.sources[id.0], event);
         }
@@ -169,7 +171,7 @@ impl Recorder {
 
     fn record(&self, at: Duration, source: &mut Source, event: Event) {
         match event {
-            Event::Report(what) => self.record_report(at, source, what),
+            Event::Report(kind) => self.record_report(at, source, kind),
             Event::Frozen | Event::Killed => {
                 let mut record = self.world.record();
                 record.observer.may_write_late(&source.name);
@@ -181,7 +183,7 @@ impl Recorder {
             }
             Event::Ended => {
                 self.end_ownerships(at, source);
-                if !source.may_end {
+                if !source.may_exit {
                     self.world.violated(format!("process {} exited unexpectedly", source.name));
                 }
             }
@@ -191,13 +193,13 @@ impl Recorder {
     fn end_ownerships(&self, at: Duration, source: &mut Source) {
         let mut record = self.world.record();
         for (_, id) in std::mem::take(&mut source.ownerships) {
-            record.observer.ended(at, id, false);
+            record.observer.ended(at, id, Ending::Interrupted);
         }
     }
 
-    fn record_report(&self, at: Duration, source: &mut Source, what: ReportKind) {
+    fn record_report(&self, at: Duration, source: &mut Source, kind: ReportKind) {
         let name = source.name.as_str();
-        match what {
+        match kind {
             ReportKind::Tick => {}
             ReportKind::Live => {
                 let mut record = self.world.record();
@@ -213,7 +215,7 @@ impl Recorder {
                 self.world.log_at(at, Tone::Good, format!("{name} joined"));
             }
             ReportKind::Left => {
-                source.may_end = true;
+                source.may_exit = true;
                 self.world.set_phase(name, Phase::Left);
                 self.world.log_at(at, Tone::Plain, format!("{name} left"));
             }
@@ -222,7 +224,7 @@ impl Recorder {
                 self.world.log_at(at, Tone::Bad, text);
             }
             ReportKind::Failed(why) => {
-                source.may_end = true;
+                source.may_exit = true;
                 self.world.set_phase(name, Phase::Crashed);
                 self.world.violated(format!("{name} failed: {why}"));
             }
@@ -239,7 +241,7 @@ impl Recorder {
             | ReportKind::Saved { ownership, .. }
             | ReportKind::Ended { ownership, .. } => {
                 if let Some(id) = source.ownerships.get(&ownership) {
-                    self.record_ownership(at, name, *id, &what);
+                    self.record_ownership(at, name, *id, &kind);
                 } else {
                     self.world.violated(format!("{name} reported unknown ownership {ownership}"));
                 }
@@ -247,9 +249,9 @@ impl Recorder {
         }
     }
 
-    fn record_ownership(&self, at: Duration, name: &str, id: OwnershipId, what: &ReportKind) {
+    fn record_ownership(&self, at: Duration, name: &str, id: OwnershipId, kind: &ReportKind) {
         let mut record = self.world.record();
-        match *what {
+        match *kind {
             ReportKind::Trusts { until, .. } => {
                 let until = until.saturating_sub(self.began);
                 record.observer.reported(id, until);
@@ -257,7 +259,10 @@ impl Recorder {
             ReportKind::Claimed { position, .. } => record.observer.claimed(id, position),
             ReportKind::Folded { .. } => record.observer.folded(id),
             ReportKind::Saved { position, .. } => record.saved(id, name, position),
-            ReportKind::Ended { drained, .. } => record.observer.ended(at, id, drained),
+            ReportKind::Ended { drained, .. } => {
+                let ending = if drained { Ending::Drained } else { Ending::Interrupted };
+                record.observer.ended(at, id, ending);
+            }
             ReportKind::Tick
             | ReportKind::Live
             | ReportKind::Begins { .. }
@@ -269,9 +274,9 @@ impl Recorder {
 }
 
 impl Received {
-    fn arrives(&mut self, at: Duration, id: SourceId, event: Event) {
-        self.arrived += 1;
-        self.waiting.insert((at, self.arrived), (id, event));
+    fn enqueue(&mut self, at: Duration, id: SourceId, event: Event) {
+        self.arrival_count += 1;
+        self.waiting.insert((at, self.arrival_count), (id, event));
     }
 }
 
@@ -298,9 +303,9 @@ mod tests {
     /// Feeds reports from `id` to the recorder, each with its timestamp in milliseconds. Times
     /// inside the reports use the same clock.
     fn send_report(recorder: &Recorder, id: SourceId, lines: &[(u64, ReportKind)]) {
-        for (at, what) in lines {
-            let (at, what) = (Duration::from_millis(*at), what.clone());
-            recorder.on_line(id, &Report { at, what }.to_string());
+        for (at, kind) in lines {
+            let (at, kind) = (Duration::from_millis(*at), kind.clone());
+            recorder.on_line(id, &Report { at, kind }.to_string());
         }
     }
 
@@ -348,7 +353,7 @@ mod tests {
         send_report(&recorder, a, &begun);
         recorder.killed(a);
         recorder.ended(a);
-        let later = u64::try_from(machine_time().as_millis()).unwrap() + 10;
+        let later = u64::try_from(monotonic_time().as_millis()).unwrap() + 10;
         let mut news = vec![(later, begins(2, later + 100)), (later + 1, claimed(0))];
         news.push((later + 2, ReportKind::Tick));
         send_report(&recorder, b, &news);
@@ -363,7 +368,7 @@ mod tests {
             let (world, recorder, a, b) = two();
             send_report(&recorder, a, &[(1, begins(1, u64::MAX / 2_000_000))]);
             recorder.killed(a);
-            let now = u64::try_from(machine_time().as_millis()).unwrap();
+            let now = u64::try_from(monotonic_time().as_millis()).unwrap();
             send_report(
                 &recorder,
                 b,

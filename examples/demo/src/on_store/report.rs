@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Reads the system-wide monotonic clock.
-pub(super) fn machine_time() -> Duration {
+pub(super) fn monotonic_time() -> Duration {
     let time = clock_gettime(ClockId::Monotonic);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
@@ -19,7 +19,7 @@ pub(super) fn machine_time() -> Duration {
 pub(super) struct Report {
     /// The monotonic timestamp.
     pub(super) at: Duration,
-    pub(super) what: ReportKind,
+    pub(super) kind: ReportKind,
 }
 
 /// A reported event. Ownership IDs are local to the node, and times use the monotonic clock.
@@ -52,7 +52,7 @@ pub(super) enum ReportKind {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ", self.at.as_nanos())?;
-        match &self.what {
+        match &self.kind {
             ReportKind::Tick => f.write_str("tick"),
             ReportKind::Live => f.write_str("live"),
             ReportKind::Begins { ownership, shard, token, trusted_until } => {
@@ -70,14 +70,14 @@ impl fmt::Display for Report {
             ReportKind::Ended { ownership, drained } => write!(f, "ended {ownership} {drained}"),
             ReportKind::Left => f.write_str("left"),
             ReportKind::WorkFailed { shard, why } => {
-                write!(f, "work-failed {shard} {}", in_a_line(why))
+                write!(f, "work-failed {shard} {}", single_line(why))
             }
-            ReportKind::Failed(why) => write!(f, "failed {}", in_a_line(why)),
+            ReportKind::Failed(why) => write!(f, "failed {}", single_line(why)),
         }
     }
 }
 
-fn in_a_line(why: &str) -> String {
+fn single_line(why: &str) -> String {
     why.replace('\n', "; ")
 }
 
@@ -98,7 +98,7 @@ fn parse(line: &str) -> Option<Report> {
     let (at, rest) = line.split_once(' ')?;
     let (word, rest) = rest.split_once(' ').unwrap_or((rest, ""));
     let mut words = Words(rest);
-    let what = match word {
+    let kind = match word {
         "tick" => ReportKind::Tick,
         "live" => ReportKind::Live,
         "begins" => ReportKind::Begins {
@@ -118,7 +118,7 @@ fn parse(line: &str) -> Option<Report> {
         _ => return None,
     };
     let at = time(at)?;
-    words.0.is_empty().then_some(Report { at, what })
+    words.0.is_empty().then_some(Report { at, kind })
 }
 
 /// The remaining words of a line.
@@ -152,7 +152,7 @@ mod tests {
     fn every_report_parses_back() {
         let ownership = 7;
         let until = Duration::new(3, 5);
-        for what in [
+        for kind in [
             ReportKind::Tick,
             ReportKind::Live,
             ReportKind::Begins { ownership, shard: 31, token: 1 << 52, trusted_until: until },
@@ -165,17 +165,17 @@ mod tests {
             ReportKind::WorkFailed { shard: 3, why: "pool timed out".into() },
             ReportKind::Failed("no connection left (53300)".into()),
         ] {
-            let at = machine_time();
-            let report = Report { at, what };
+            let at = monotonic_time();
+            let report = Report { at, kind };
             assert_eq!(report.to_string().parse(), Ok(report));
         }
     }
 
     #[test]
     fn a_failure_is_one_line() {
-        let what = ReportKind::Failed("one\ntwo".into());
+        let kind = ReportKind::Failed("one\ntwo".into());
         let at = Duration::ZERO;
-        assert_eq!(Report { at, what }.to_string(), "0 failed one; two");
+        assert_eq!(Report { at, kind }.to_string(), "0 failed one; two");
     }
 
     #[test]

@@ -8,13 +8,14 @@ use std::time::Duration;
 use coordinator_node::{LeaseView, Lost, OwnedShard};
 use tokio::time::sleep;
 
-use super::report::{Report, ReportKind, machine_time};
+use super::report::{Report, ReportKind, monotonic_time};
+use crate::observer::Ending;
 
 /// How often a node sends a tick and reports its trust deadlines.
 const TICK: Duration = Duration::from_millis(20);
 
 /// The smallest trust deadline extension to report. Anything smaller is measurement noise.
-const WORTH_REPORTING: Duration = Duration::from_millis(1);
+const MIN_EXTENSION: Duration = Duration::from_millis(1);
 
 /// Reports to the process that started this node. Cheap to clone.
 #[derive(Clone, Default)]
@@ -24,21 +25,21 @@ pub(super) struct Reporter(Arc<Mutex<Reports>>);
 #[derive(Default)]
 struct Reports {
     /// The number of ownership periods started so far.
-    begun: u64,
+    ownership_count: u64,
     /// The ownership periods that are still active.
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, OpenOwnership>,
 }
 
-struct Open {
+struct OpenOwnership {
     view: LeaseView,
-    reported: Duration,
+    reported_deadline: Duration,
 }
 
 impl Reporter {
     /// Reports an event. The line is written before this returns, so it precedes the event's
     /// effects on other nodes.
-    pub(super) fn send_report(&self, what: ReportKind) {
-        write_line(&self.reports(), what);
+    pub(super) fn send_report(&self, kind: ReportKind) {
+        write_line(&self.reports(), kind);
     }
 
     /// Periodically reports the trust deadline of each shard.
@@ -46,18 +47,18 @@ impl Reporter {
         loop {
             sleep(TICK).await;
             let mut reports = self.reports();
-            let mut news = Vec::new();
+            let mut batch = Vec::new();
             for (ownership, open) in &mut reports.open {
                 if let Some(until) = trusted_until(&open.view)
-                    && until > open.reported + WORTH_REPORTING
+                    && until > open.reported_deadline + MIN_EXTENSION
                 {
-                    open.reported = until;
-                    news.push(ReportKind::Trusts { ownership: *ownership, until });
+                    open.reported_deadline = until;
+                    batch.push(ReportKind::Trusts { ownership: *ownership, until });
                 }
             }
-            news.push(ReportKind::Tick);
-            for what in news {
-                write_line(&reports, what);
+            batch.push(ReportKind::Tick);
+            for kind in batch {
+                write_line(&reports, kind);
             }
         }
     }
@@ -68,9 +69,9 @@ impl Reporter {
 }
 
 /// Writes one report. Holding the lock keeps the timestamps in order.
-fn write_line(_: &MutexGuard<'_, Reports>, what: ReportKind) {
-    let at = machine_time();
-    let line = format!("{}\n", Report { at, what });
+fn write_line(_: &MutexGuard<'_, Reports>, kind: ReportKind) {
+    let at = monotonic_time();
+    let line = format!("{}\n", Report { at, kind });
     if io::stdout().write_all(line.as_bytes()).is_err() {
         // The parent process is gone.
         std::process::exit(1);
@@ -80,9 +81,9 @@ fn write_line(_: &MutexGuard<'_, Reports>, what: ReportKind) {
 /// Returns the trust deadline, or `None` if the lease is no longer trusted. The clock is read
 /// first, so that the reported deadline is never later than the real one.
 fn trusted_until(view: &LeaseView) -> Option<Duration> {
-    let before = machine_time();
-    let left = view.trust_left();
-    (!left.is_zero()).then(|| before + left)
+    let now = monotonic_time();
+    let trust_left = view.trust_left();
+    (!trust_left.is_zero()).then(|| now + trust_left)
 }
 
 /// Reports progress on one shard. When dropped, it reports that the work has stopped.
@@ -95,16 +96,16 @@ impl Ownership {
     pub(super) fn begin(shard: &OwnedShard, reporter: &Reporter) -> Result<Self, Lost> {
         let view = shard.view();
         let token = shard.token()?.get();
-        let reported = trusted_until(&view).unwrap_or_default();
+        let reported_deadline = trusted_until(&view).unwrap_or_default();
         let mut reports = reporter.reports();
-        reports.begun += 1;
-        let id = reports.begun;
-        reports.open.insert(id, Open { view, reported });
+        reports.ownership_count += 1;
+        let id = reports.ownership_count;
+        reports.open.insert(id, OpenOwnership { view, reported_deadline });
         let begins = ReportKind::Begins {
             ownership: id,
             shard: usize::from(shard.id().get()),
             token,
-            trusted_until: reported,
+            trusted_until: reported_deadline,
         };
         write_line(&reports, begins);
         drop(reports);
@@ -124,12 +125,13 @@ impl Ownership {
     }
 
     pub(crate) fn drained(&self) {
-        self.end(true);
+        self.end(Ending::Drained);
     }
 
-    fn end(&self, drained: bool) {
+    fn end(&self, ending: Ending) {
         let mut reports = self.reporter.reports();
         if reports.open.remove(&self.id).is_some() {
+            let drained = ending == Ending::Drained;
             write_line(&reports, ReportKind::Ended { ownership: self.id, drained });
         }
     }
@@ -137,6 +139,6 @@ impl Ownership {
 
 impl Drop for Ownership {
     fn drop(&mut self) {
-        self.end(false);
+        self.end(Ending::Interrupted);
     }
 }

@@ -1,7 +1,7 @@
 //! Tests that the picture shows what happened in a run.
 
 use super::*;
-use crate::state::{NodeState, ShardState};
+use crate::state::{NodeState, Planner, ShardState};
 
 /// Builds a run in which leader `a` enters `fault` at 10 s, and `b` replaces it at 14 s.
 fn run(fault: Phase) -> Vec<State> {
@@ -15,7 +15,7 @@ fn run(fault: Phase) -> Vec<State> {
         };
         State {
             now: Duration::from_secs(second),
-            planner: Some((planner.into(), token)),
+            planner: Some(Planner { name: planner.into(), token }),
             nodes: vec![node("a", phase), node("b", Phase::Live)],
             shards: owners.map(shard).into(),
             ..State::default()

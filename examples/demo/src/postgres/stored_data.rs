@@ -8,9 +8,9 @@ use coordinator_postgres::{FenceError, PostgresBackend, SaveIn};
 use sqlx::{PgPool, PgTransaction};
 
 use crate::ledger::{Ledger, Totals};
-use crate::observer::LateWrite;
+use crate::observer::{LateWrite, WriteOutcome};
 use crate::on_store::FakeGuard;
-use crate::source::Timed;
+use crate::source::TimedEvent;
 use crate::watch::Store;
 
 /// There is deliberately no unique constraint on events, so that duplicates would be visible. The
@@ -47,26 +47,26 @@ pub(super) async fn create(pool: &PgPool) -> sqlx::Result<()> {
 pub(super) async fn write_batch(
     tx: &mut PgTransaction<'_>,
     shard: usize,
-    batch: &[Timed],
+    batch: &[TimedEvent],
 ) -> anyhow::Result<()> {
     let events = || batch.iter().map(|timed| &timed.event);
-    let seqs = numbers(events().map(|event| event.seq))?;
+    let seqs = to_bigints(events().map(|event| event.seq))?;
     let shard = i32::try_from(shard)?;
     sqlx::query(INSERT_FOLDED).bind(shard).bind(seqs).execute(&mut **tx).await?;
     let authors: Vec<&str> = events().map(|event| event.author.as_str()).collect();
     sqlx::query(UPSERT_TOTALS)
         .bind(shard)
         .bind(authors)
-        .bind(numbers(events().map(|event| event.files))?)
-        .bind(numbers(events().map(|event| event.insertions))?)
-        .bind(numbers(events().map(|event| event.deletions))?)
+        .bind(to_bigints(events().map(|event| event.files))?)
+        .bind(to_bigints(events().map(|event| event.insertions))?)
+        .bind(to_bigints(events().map(|event| event.deletions))?)
         .execute(&mut **tx)
         .await?;
     Ok(())
 }
 
-fn numbers(all: impl Iterator<Item = u64>) -> anyhow::Result<Vec<i64>> {
-    Ok(all.map(i64::try_from).collect::<Result<_, _>>()?)
+fn to_bigints(values: impl Iterator<Item = u64>) -> anyhow::Result<Vec<i64>> {
+    Ok(values.map(i64::try_from).collect::<Result<_, _>>()?)
 }
 
 /// The observer's handle to the tables.
@@ -83,9 +83,9 @@ impl StoredData {
 
     /// Returns a shard's checkpoint position and fences out any further writes.
     async fn position(&self, shard: usize) -> anyhow::Result<usize> {
-        let last = FakeGuard::last(shard, &self.store)?;
+        let guard = FakeGuard::highest(shard, &self.store)?;
         let mut tx = self.pool.begin().await?;
-        let position = match last.load_in(&mut tx).await {
+        let position = match guard.load_in(&mut tx).await {
             // The shard has never had an owner.
             Err(FenceError::NoRow { .. }) => return Ok(0),
             position => position?.unwrap_or(0),
@@ -102,20 +102,22 @@ impl Store for StoredData {
 
     /// Writes in a transaction, just as the shard's owner does, so a rejected save must also roll
     /// back the rows.
-    async fn write_late(&self, late_write: &LateWrite) -> anyhow::Result<bool> {
-        let late = FakeGuard::late(late_write, &self.store)?;
+    async fn write_late(&self, late_write: &LateWrite) -> anyhow::Result<WriteOutcome> {
+        let guard = FakeGuard::late(late_write, &self.store)?;
         let mut tx = self.pool.begin().await?;
         sqlx::query(INSERT_FOLDED)
             .bind(i32::try_from(late_write.shard)?)
             .bind(vec![0_i64])
             .execute(&mut *tx)
             .await?;
-        match late.save_in(&mut tx, 0).await {
+        match guard.save_in(&mut tx, 0).await {
             Ok(()) => {
                 tx.commit().await?;
-                Ok(true)
+                Ok(WriteOutcome::Accepted)
             }
-            Err(FenceError::Refused { higher, .. }) if higher > late_write.token => Ok(false),
+            Err(FenceError::Refused { higher, .. }) if higher > late_write.token => {
+                Ok(WriteOutcome::Rejected)
+            }
             Err(error) => Err(error.into()),
         }
     }
@@ -132,7 +134,7 @@ impl Store for StoredData {
                 .fetch_all(&self.pool)
                 .await?;
         for (shard, seq) in folded {
-            ledgers[usize::try_from(shard)?].chain_on(u64::try_from(seq)?);
+            ledgers[usize::try_from(shard)?].extend_chain(u64::try_from(seq)?);
         }
         for (shard, authors) in self.totals().await? {
             ledgers[shard].authors = authors;

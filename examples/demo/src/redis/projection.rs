@@ -42,10 +42,10 @@ impl on_store::Projector for Projector {
             shard.until_drain(self.tools.source.next_batch(index, position)).await
         {
             simulate_work(batch, &ownership).await;
-            let upto = position + batch.len();
-            let writes = self.redis.fenced_with_position(&shard, upto);
+            let next_position = position + batch.len();
+            let writes = self.redis.fenced_with_position(&shard, next_position);
             keys.write_batch(writes, &mut totals, batch).apply().await?;
-            position = upto;
+            position = next_position;
             ownership.saved(position);
         }
         ownership.drained();

@@ -11,9 +11,9 @@ use redis::AsyncCommands;
 
 use crate::fleet::{GROUP, KEYSPACE};
 use crate::ledger::{Ledger, Totals};
-use crate::observer::LateWrite;
+use crate::observer::{LateWrite, WriteOutcome};
 use crate::on_store::{FakeGuard, lease_key};
-use crate::source::Timed;
+use crate::source::TimedEvent;
 use crate::watch::{Store, shard_id};
 
 /// The field that holds the sequence numbers of an entry's events.
@@ -39,8 +39,8 @@ impl Keys {
     /// Reads the totals written so far.
     pub(super) async fn totals(&self, client: &redis::Client) -> anyhow::Result<Authors> {
         let mut connection = client.get_multiplexed_async_connection().await?;
-        let found: BTreeMap<String, String> = connection.hgetall(&self.totals).await?;
-        found.into_iter().map(|(author, text)| Ok((author, sums(&text)?))).collect()
+        let fields: BTreeMap<String, String> = connection.hgetall(&self.totals).await?;
+        fields.into_iter().map(|(author, text)| Ok((author, parse_totals(&text)?))).collect()
     }
 
     /// Adds the writes for a batch of the shard's events.
@@ -48,7 +48,7 @@ impl Keys {
         &self,
         writes: FencedWrites<'a>,
         totals: &mut Authors,
-        batch: &[Timed],
+        batch: &[TimedEvent],
     ) -> FencedWrites<'a> {
         let mut changed = BTreeSet::new();
         for event in batch.iter().map(|timed| &timed.event) {
@@ -58,18 +58,18 @@ impl Keys {
         let seqs: Vec<String> = batch.iter().map(|timed| timed.event.seq.to_string()).collect();
         let fields = changed.into_iter().filter_map(|author| {
             let sums = totals.get(author)?;
-            Some((author, text(sums)))
+            Some((author, format_totals(sums)))
         });
         writes.xadd(&self.folded, [(SEQS, seqs.join(" "))]).hset(&self.totals, fields)
     }
 }
 
-fn text(sums: &Totals) -> String {
-    let Totals { commits, files, insertions, deletions } = sums;
+fn format_totals(totals: &Totals) -> String {
+    let Totals { commits, files, insertions, deletions } = totals;
     format!("{commits} {files} {insertions} {deletions}")
 }
 
-fn sums(text: &str) -> anyhow::Result<Totals> {
+fn parse_totals(text: &str) -> anyhow::Result<Totals> {
     let mut numbers = text.split(' ').map(str::parse);
     let mut number = || numbers.next().context("too few numbers in a total");
     Ok(Totals {
@@ -123,7 +123,7 @@ impl StoredData {
             .await?;
         for (_, [_, seqs]) in entries {
             for seq in seqs.split(' ') {
-                ledger.chain_on(seq.parse()?);
+                ledger.extend_chain(seq.parse()?);
             }
         }
         ledger.authors = keys.totals(&self.client).await?;
@@ -138,13 +138,15 @@ impl Store for StoredData {
 
     /// Uses a single atomic write, just as the shard's owner does, so a rejection must also discard
     /// the stream entry.
-    async fn write_late(&self, late_write: &LateWrite) -> anyhow::Result<bool> {
-        let late = FakeGuard::late(late_write, &self.store)?;
+    async fn write_late(&self, late_write: &LateWrite) -> anyhow::Result<WriteOutcome> {
+        let guard = FakeGuard::late(late_write, &self.store)?;
         let keys = Keys::of(&self.redis, late_write.shard);
-        let writes = self.redis.fenced_with_position(&late, 0).xadd(&keys.folded, [(SEQS, "0")]);
+        let writes = self.redis.fenced_with_position(&guard, 0).xadd(&keys.folded, [(SEQS, "0")]);
         match writes.apply().await {
-            Ok(_) => Ok(true),
-            Err(FenceError::Refused { higher, .. }) if higher > late_write.token => Ok(false),
+            Ok(_) => Ok(WriteOutcome::Accepted),
+            Err(FenceError::Refused { higher, .. }) if higher > late_write.token => {
+                Ok(WriteOutcome::Rejected)
+            }
             Err(error) => Err(error.into()),
         }
     }

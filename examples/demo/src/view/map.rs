@@ -6,18 +6,18 @@ use super::text::{Line, Size, Span, panel, span};
 use crate::state::{NodeState, Phase, ShardState, State, thousands};
 
 /// The width of the labels to the left (name, state, count) and right (events) of the map.
-const BEFORE: usize = 24;
-const BEHIND: usize = 8;
+const LEFT_WIDTH: usize = 24;
+const RIGHT_WIDTH: usize = 8;
 
 /// The maximum width of a shard's column.
-const WIDEST: usize = 4;
+const MAX_COLUMN_WIDTH: usize = 4;
 
 /// The number of non-node rows: two borders, the shard numbers, "unowned" and "saved".
-const OTHERS: usize = 5;
+const FIXED_ROWS: usize = 5;
 
 /// Returns the map's preferred height, given `room` rows.
 pub(super) fn height(state: &State, room: usize) -> usize {
-    (state.nodes.len() + OTHERS).min(room).max(OTHERS + 1)
+    (state.nodes.len() + FIXED_ROWS).min(room).max(FIXED_ROWS + 1)
 }
 
 pub(super) fn color(node: usize) -> Color {
@@ -61,16 +61,16 @@ impl Scale {
         let room = room.max(1);
         Self {
             shards: shards.div_ceil(room).max(1),
-            width: (room / shards.max(1)).clamp(1, WIDEST),
+            width: (room / shards.max(1)).clamp(1, MAX_COLUMN_WIDTH),
         }
     }
 }
 
 pub(super) fn draw(size: Size, state: &State) -> Vec<Line> {
-    let room = size.inner().width.saturating_sub(BEFORE + BEHIND);
+    let room = size.inner().width.saturating_sub(LEFT_WIDTH + RIGHT_WIDTH);
     let scale = Scale::of(state.shards.len(), room);
     let mut lines = vec![ruler(state, scale)];
-    let nodes_room = size.height.saturating_sub(OTHERS);
+    let nodes_room = size.height.saturating_sub(FIXED_ROWS);
     lines.extend(node_lines(state, scale, nodes_room));
     lines.push(unowned(state, scale));
     lines.push(saved(state, scale));
@@ -84,20 +84,22 @@ fn ruler(state: &State, scale: Scale) -> Line {
     let mut text = String::new();
     for column in 0..columns {
         let number = (column * scale.shards).to_string();
-        let from = column * scale.width;
-        let round = column.is_multiple_of(if scale.width < 3 { 5 } else { 1 });
-        if round && from >= text.len() + usize::from(column > 0) {
-            text = format!("{text:<from$}{number}");
+        let offset = column * scale.width;
+        let step = if scale.width < 3 { 5 } else { 1 };
+        // Leave a space after the previous number.
+        let has_room = column == 0 || offset > text.len();
+        if column.is_multiple_of(step) && has_room {
+            text = format!("{text:<offset$}{number}");
         }
     }
     let width = columns * scale.width;
-    let text = format!("{:<BEFORE$}{text:<width$}{:>BEHIND$}", "", "saved");
+    let text = format!("{:<LEFT_WIDTH$}{text:<width$}{:>RIGHT_WIDTH$}", "", "saved");
     Line(vec![span(text).dim()])
 }
 
 /// Draws one row per node, omitting nodes that have left if space is tight.
 fn node_lines(state: &State, scale: Scale, room: usize) -> Vec<Line> {
-    let gone = |node: &NodeState| match node.phase {
+    let has_left = |node: &NodeState| match node.phase {
         Phase::Left => true,
         Phase::Joining
         | Phase::Live
@@ -106,14 +108,14 @@ fn node_lines(state: &State, scale: Scale, room: usize) -> Vec<Line> {
         | Phase::Paused
         | Phase::Cut => false,
     };
-    let all = state.nodes.len() <= room;
+    let all_fit = state.nodes.len() <= room;
     let shown: Vec<usize> =
-        (0..state.nodes.len()).filter(|index| all || !gone(&state.nodes[*index])).collect();
-    let fits = if shown.len() <= room { shown.len() } else { room.saturating_sub(1) };
+        (0..state.nodes.len()).filter(|index| all_fit || !has_left(&state.nodes[*index])).collect();
+    let row_count = if shown.len() <= room { shown.len() } else { room.saturating_sub(1) };
     let mut lines: Vec<Line> =
-        shown[..fits].iter().map(|index| node_line(state, scale, *index)).collect();
-    if fits < shown.len() {
-        let more = format!("  … and {} more", shown.len() - fits);
+        shown[..row_count].iter().map(|index| node_line(state, scale, *index)).collect();
+    if row_count < shown.len() {
+        let more = format!("  … and {} more", shown.len() - row_count);
         lines.push(Line(vec![span(more).dim()]));
     }
     lines
@@ -121,21 +123,21 @@ fn node_lines(state: &State, scale: Scale, room: usize) -> Vec<Line> {
 
 fn node_line(state: &State, scale: Scale, index: usize) -> Line {
     let node = &state.nodes[index];
-    let plans = state.planner.as_ref().is_some_and(|(name, _)| *name == node.name);
+    let is_planner = state.planner.as_ref().is_some_and(|planner| planner.name == node.name);
     let name: String = node.name.chars().take(9).collect();
     let mut spans = vec![
-        span(if plans { "★" } else { " " }).dark_yellow(),
+        span(if is_planner { "★" } else { " " }).dark_yellow(),
         span(format!("{name:<10}")).with(color(index)).bold(),
         span(format!("{:<8}", node.phase.word())).with(phase_color(node.phase)),
         span(format!("{:>4} ", state.shards_of(index))),
     ];
     for shards in state.shards.chunks(scale.shards) {
-        let own = |shard: &&ShardState| shard.owner == Some(index);
-        let owned = shards.iter().filter(own).count();
-        let draining = shards.iter().filter(own).any(|shard| shard.draining);
+        let is_owned = |shard: &&ShardState| shard.owner == Some(index);
+        let owned = shards.iter().filter(is_owned).count();
+        let draining = shards.iter().filter(is_owned).any(|shard| shard.draining);
         spans.push(cell(scale, owned, owned_style(node.phase, index, draining)));
     }
-    spans.push(span(format!("{:>BEHIND$}", thousands(node.saved))));
+    spans.push(span(format!("{:>RIGHT_WIDTH$}", thousands(node.saved))));
     Line(spans)
 }
 
@@ -169,11 +171,11 @@ fn cell(scale: Scale, owned: usize, (block, color): (&'static str, Color)) -> Sp
 
 /// Draws the row of unowned shards.
 fn unowned(state: &State, scale: Scale) -> Line {
-    let free = |shard: &&ShardState| shard.owner.is_none();
-    let count = state.shards.iter().filter(free).count();
+    let is_free = |shard: &&ShardState| shard.owner.is_none();
+    let count = state.shards.iter().filter(is_free).count();
     let mut spans = vec![span(format!(" {:<18}", "unowned")).dim(), span(format!("{count:>4} "))];
     for shards in state.shards.chunks(scale.shards) {
-        let free = shards.iter().filter(free).count();
+        let free = shards.iter().filter(is_free).count();
         spans.push(match free {
             0 => span(" ".repeat(scale.width)),
             _ => span(format!("{:<1$}", "×", scale.width)).dark_red().bold(),
@@ -184,7 +186,7 @@ fn unowned(state: &State, scale: Scale) -> Line {
 
 /// Draws each shard's progress.
 fn saved(state: &State, scale: Scale) -> Line {
-    let mut spans = vec![span(format!("{:<BEFORE$}", " saved")).dim()];
+    let mut spans = vec![span(format!("{:<LEFT_WIDTH$}", " saved")).dim()];
     for shards in state.shards.chunks(scale.shards) {
         let saved: usize = shards.iter().map(|shard| shard.saved).sum();
         let total: usize = shards.iter().map(|shard| shard.total).sum();
@@ -194,6 +196,6 @@ fn saved(state: &State, scale: Scale) -> Line {
         let blank = " ".repeat(scale.width - filled);
         spans.push(span(block.repeat(filled) + &blank).dark_green());
     }
-    spans.push(span(format!("{:>BEHIND$}", thousands(state.saved))));
+    spans.push(span(format!("{:>RIGHT_WIDTH$}", thousands(state.saved))));
     Line(spans)
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Size, draw};
-use crate::state::{LogLine, NodeState, Phase, ShardState, State, Tone};
+use crate::state::{LogLine, NodeState, Phase, Planner, ShardState, State, Tone};
 
 /// Builds a state with five nodes and 32 shards. Shards 28 to 31 are unowned, and shard 4 is
 /// draining.
@@ -29,7 +29,7 @@ fn state() -> State {
         saved: 4_604,
         total: 9_208,
         rate: 51.2,
-        planner: Some(("node-2".into(), 1_234)),
+        planner: Some(Planner { name: "node-2".into(), token: 1_234 }),
         terms: 3,
         handoffs: 34,
         rejected: 8,
