@@ -1,5 +1,8 @@
 //! Sans-I/O state machines that turn events into actions. `coordinator-node` drives them.
 
+// The model checker compares states by their `Debug` output. Before you rename or reshape a
+// machine's field, check the `RELATIVE` prefixes in `tests/models`.
+
 pub mod failure_detector;
 pub mod lease;
 pub mod membership;

@@ -87,7 +87,7 @@ async fn mark_retired(
     reports: &mut [ScheduleReport],
     origins: &BTreeMap<String, Origin>,
 ) -> Result<(), ScheduleError> {
-    let in_use = match &context.backend.members {
+    let live_versions = match &context.backend.members {
         Some(members) if origins.values().any(|origin| origin.retired.is_some()) => {
             let snapshot = members.snapshot(&context.group).await.map_err(store_error)?;
             crontab_versions(snapshot.live())
@@ -97,7 +97,7 @@ async fn mark_retired(
     for report in reports {
         let origin = origins.get(&report.state.name);
         report.set_line(origin);
-        let unused = origin.filter(|origin| !origin.is_in(&in_use));
+        let unused = origin.filter(|origin| !origin.is_in(&live_versions));
         report.mark_retired(unused.and_then(|origin| origin.retired));
     }
     Ok(())
@@ -317,7 +317,8 @@ impl ScheduleControl {
                 let removal = |remove| Requests { remove, ..Requests::default() };
                 rows.retain(|_, row| {
                     let is_recent = row.remove.is_some_and(|at| now < later(at, REMOVAL_RETENTION));
-                    is_recent || *row != removal(row.remove)
+                    let has_other_requests = *row != removal(row.remove);
+                    is_recent || has_other_requests
                 });
                 rows.insert(self.name.clone(), removal(Some(now)));
             })

@@ -148,9 +148,14 @@ impl LeaseResponse {
 
 type LeaseResult = Result<LeaseResponse, StoreError>;
 
-type Reply = oneshot::Sender<LeaseResult>;
+#[derive(Debug)]
+struct QueuedRequest {
+    request: Request,
+    /// `None` if the caller doesn't wait for the response.
+    reply: Option<oneshot::Sender<LeaseResult>>,
+}
 
-type RequestQueue = mpsc::Sender<(Request, Option<Reply>)>;
+type RequestQueue = mpsc::Sender<QueuedRequest>;
 
 /// Batches requests for one operation.
 #[derive(Debug)]
@@ -179,7 +184,8 @@ impl RequestBatcher {
         loop {
             let (reply, response) = oneshot::channel();
             let closed = || StoreError::indeterminate("the backend's runtime has shut down");
-            self.queue.send((request.clone(), Some(reply))).await.map_err(|_| closed())?;
+            let queued = QueuedRequest { request: request.clone(), reply: Some(reply) };
+            self.queue.send(queued).await.map_err(|_| closed())?;
             let response = response.await.map_err(|_| closed())??;
             if response.verdict != Verdict::RowLocked {
                 return Ok(response);
@@ -191,75 +197,62 @@ impl RequestBatcher {
 
     /// Sends a request without waiting for the response.
     pub(super) fn send(&self, request: Request) {
-        drop(self.queue.try_send((request, None)));
+        drop(self.queue.try_send(QueuedRequest { request, reply: None }));
     }
 }
 
 async fn send_all(
     connections: Arc<Connections>,
     operation: Operation,
-    mut requests: mpsc::Receiver<(Request, Option<Reply>)>,
+    mut requests: mpsc::Receiver<QueuedRequest>,
     abandoned: Option<RequestQueue>,
 ) {
     let renews = operation == Operation::Renew;
     let max_batch = if renews { MAX_RENEWALS } else { MAX_BATCH };
     let mut batch = Vec::new();
     let mut sent_at = Instant::now();
-    let mut sent_over = None;
+    let mut previous_session = None;
     let mut delays = RenewalDelay::new(sent_at.into_std());
     while requests.recv_many(&mut batch, max_batch).await > 0 {
         // Skip the batching delay after a reconnect or a failure, because holders are paused or
         // running out of time.
         let session = connections.control().current().and_then(|session| session.pid());
-        if renews && session.is_some() && session == sent_over {
-            // Renewals arrive at different times, so delay them briefly to form larger batches.
-            let mut delay = Duration::MAX;
-            let mut seen = 0;
-            while batch.len() < max_batch {
-                let now = Instant::now().into_std();
-                for (request, _) in &batch[seen..] {
-                    let ttl = Duration::from_micros(unsigned(request.ttl_micros));
-                    delay = if request.is_urgent || !request.trusted {
-                        Duration::ZERO
-                    } else {
-                        delay.min(delays.of(&request.id, ttl, now))
-                    };
-                }
-                seen = batch.len();
-                let more = requests.recv_many(&mut batch, max_batch - seen);
-                if !matches!(timeout_at(sent_at + delay, more).await, Ok(1..)) {
-                    break;
-                }
-            }
+        let is_same_session = session.is_some() && session == previous_session;
+        if renews && is_same_session {
+            gather_renewals(&mut requests, &mut batch, &delays, sent_at).await;
         }
         sent_at = Instant::now();
-        sent_over = session;
+        previous_session = session;
 
         // Drop requests whose callers were canceled, and cleanup that would reopen a closed backend.
         let is_open = !connections.control().is_closed();
-        batch.retain(|(_, reply)| reply.as_ref().map_or(is_open, |reply| !reply.is_closed()));
+        batch.retain(|queued| match &queued.reply {
+            Some(reply) => !reply.is_closed(),
+            None => is_open,
+        });
         if batch.is_empty() {
             continue;
         }
         if renews {
-            delays.record(batch.iter().map(|(request, _)| request.id), sent_at.into_std());
+            delays.record(batch.iter().map(|queued| queued.request.id), sent_at.into_std());
         }
 
         // All statements lock rows in this order, to avoid deadlocks.
-        batch.sort_by_key(|(request, _)| request.id);
+        batch.sort_by_key(|queued| queued.request.id);
         let responses = send_batch(&connections, operation, &batch).await;
         if responses.is_err() {
-            sent_over = None;
+            previous_session = None;
         }
-        let is_rejected = |error: &StoreError| error.kind() == ErrorKind::Rejected;
-        if batch.len() > 1 && !renews && responses.as_ref().is_err_and(is_rejected) {
+        let is_rejected =
+            responses.as_ref().is_err_and(|error| error.kind() == ErrorKind::Rejected);
+        if is_rejected && batch.len() > 1 && !renews {
             // A name that the database encoding can't represent fails the whole batch, so retry
             // each request individually. Renewals are exempt because their names have already been
             // accepted.
-            for one in batch.drain(..) {
+            for queued in batch.drain(..) {
                 let responses =
-                    send_batch(&connections, operation, std::slice::from_ref(&one)).await;
-                reply([one], &responses, abandoned.as_ref());
+                    send_batch(&connections, operation, std::slice::from_ref(&queued)).await;
+                reply([queued], &responses, abandoned.as_ref());
             }
         } else {
             reply(batch.drain(..), &responses, abandoned.as_ref());
@@ -267,13 +260,43 @@ async fn send_all(
     }
 }
 
+/// Adds renewals to `batch` until it is full or one of them can't wait any longer. They arrive at
+/// different times, so most would otherwise get a statement of their own.
+async fn gather_renewals(
+    requests: &mut mpsc::Receiver<QueuedRequest>,
+    batch: &mut Vec<QueuedRequest>,
+    delays: &RenewalDelay<Uuid>,
+    previous_batch_at: Instant,
+) {
+    let mut delay = Duration::MAX;
+    let mut first_new = 0;
+    while batch.len() < MAX_RENEWALS {
+        let now = Instant::now().into_std();
+        for QueuedRequest { request, .. } in &batch[first_new..] {
+            let ttl = Duration::from_micros(unsigned(request.ttl_micros));
+            delay = if request.is_urgent || !request.trusted {
+                Duration::ZERO
+            } else {
+                delay.min(delays.of(&request.id, ttl, now))
+            };
+        }
+        first_new = batch.len();
+
+        let room = MAX_RENEWALS - batch.len();
+        match timeout_at(previous_batch_at + delay, requests.recv_many(batch, room)).await {
+            Ok(0) | Err(_) => break,
+            Ok(_) => {}
+        }
+    }
+}
+
 /// Sends each caller its result. If the caller is gone, forwards the request to `abandoned`.
 fn reply(
-    batch: impl IntoIterator<Item = (Request, Option<Reply>)>,
+    batch: impl IntoIterator<Item = QueuedRequest>,
     responses: &Result<Vec<Option<LeaseResult>>, StoreError>,
     abandoned: Option<&RequestQueue>,
 ) {
-    for (index, (request, reply)) in batch.into_iter().enumerate() {
+    for (index, QueuedRequest { request, reply }) in batch.into_iter().enumerate() {
         let Some(reply) = reply else { continue };
         let response = match responses {
             Ok(responses) => responses
@@ -286,7 +309,7 @@ fn reply(
         if reply.send(response).is_err()
             && let Some(abandoned) = abandoned
         {
-            drop(abandoned.try_send((request, None)));
+            drop(abandoned.try_send(QueuedRequest { request, reply: None }));
         }
     }
 }
@@ -295,12 +318,12 @@ fn reply(
 async fn send_batch(
     connections: &Connections,
     operation: Operation,
-    batch: &[(Request, Option<Reply>)],
+    batch: &[QueuedRequest],
 ) -> Result<Vec<Option<LeaseResult>>, StoreError> {
     // A lone acquisition or release has a much cheaper function with the same effects (P25).
     let rows = match (operation, batch) {
-        (Operation::Acquire, [(request, _)]) => acquire_one(connections, request).await?,
-        (Operation::Release, [(request, _)]) => release_one(connections, request).await?,
+        (Operation::Acquire, [only]) => acquire_one(connections, &only.request).await?,
+        (Operation::Release, [only]) => release_one(connections, &only.request).await?,
         _ => execute(connections, operation, batch).await?,
     };
     let mut responses = vec![None; batch.len()];
@@ -342,9 +365,9 @@ async fn release_one(connections: &Connections, request: &Request) -> Result<Vec
 async fn execute(
     connections: &Connections,
     operation: Operation,
-    batch: &[(Request, Option<Reply>)],
+    batch: &[QueuedRequest],
 ) -> Result<Vec<Row>, StoreError> {
-    let requests = || batch.iter().map(|(request, _)| request);
+    let requests = || batch.iter().map(|queued| &queued.request);
     let ids = column(requests(), |request| request.id);
     let instances = column(requests(), |request| request.instance);
     let keys = || column(requests(), |request| request.key.as_str());

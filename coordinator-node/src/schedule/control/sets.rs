@@ -86,13 +86,14 @@ impl StoredSet {
         let mut returned = Vec::new();
         for row in rows {
             let name = self.schedule_name(&row.name);
-            if missing.remove(&name).flatten().is_some() {
+            let removed_at = missing.remove(&name).flatten();
+            if removed_at.is_some() {
                 returned.push(name);
             }
         }
         if !returned.is_empty() {
             self.set_listings(&returned, Listing::default()).await?;
-            info!(set = %self.name, "restored {} of rows that came back", counted(returned.len()));
+            info!(set = %self.name, "restored {} of rows that came back", schedule_count(returned.len()));
         }
         if missing.is_empty() {
             return Ok(());
@@ -101,8 +102,9 @@ impl StoredSet {
         let store = required_stores(&self.context)?.checkpoints;
         let reading = Reading::read(&self.context, store).await?;
         let now = reading.now();
-        missing
-            .retain(|_, removed| keep.is_zero() || removed.is_none_or(|at| later(at, keep) <= now));
+        if !keep.is_zero() {
+            missing.retain(|_, removed_at| removed_at.is_none_or(|at| later(at, keep) <= now));
+        }
         if missing.is_empty() {
             return Ok(());
         }
@@ -135,8 +137,8 @@ impl StoredSet {
         let started = Instant::now();
         let results: Vec<_> = stream::iter(schedules)
             .take_while(|_| ready(started.elapsed() < REMOVAL_TIME))
-            .map(|(name, removed)| async move {
-                let is_kept = removed.is_none() && !keep.is_zero();
+            .map(|(name, removed_at)| async move {
+                let is_kept = removed_at.is_none() && !keep.is_zero();
                 let removal = self.remove_one(&name, is_kept, reading).await?;
                 Ok::<_, ScheduleError>((name, removal))
             })
@@ -144,7 +146,7 @@ impl StoredSet {
             .collect()
             .await;
 
-        let with = |wanted: &[Removal]| -> Vec<String> {
+        let names_with = |wanted: &[Removal]| -> Vec<String> {
             results
                 .iter()
                 .flatten()
@@ -152,15 +154,15 @@ impl StoredSet {
                 .map(|(name, _)| name.clone())
                 .collect()
         };
-        let kept = with(&[Removal::Kept]);
-        let paused = with(&[Removal::DeletedWhilePaused]);
-        let mut deleted = with(&[Removal::Deleted, Removal::DeletedWhilePaused]);
+        let kept = names_with(&[Removal::Kept]);
+        let paused = names_with(&[Removal::DeletedWhilePaused]);
+        let mut deleted = names_with(&[Removal::Deleted, Removal::DeletedWhilePaused]);
         self.log_deletion(deleted.len(), &paused);
-        deleted.extend(with(&[Removal::AlreadyGone]));
+        deleted.extend(names_with(&[Removal::AlreadyGone]));
         self.unlist(deleted.into_iter().collect()).await?;
         if !kept.is_empty() {
             self.set_listings(&kept, Listing::removed(reading.now())).await?;
-            let schedules = counted(kept.len());
+            let schedules = schedule_count(kept.len());
             info!(set = %self.name, "keeping {schedules} of removed rows for {keep:?}");
         }
         results.into_iter().try_for_each(|result| result.map(drop))
@@ -193,7 +195,7 @@ impl StoredSet {
 
     fn log_deletion(&self, count: usize, paused: &[String]) {
         if count > 0 {
-            info!(set = %self.name, "deleted {} of removed rows", counted(count));
+            info!(set = %self.name, "deleted {} of removed rows", schedule_count(count));
         }
         if !paused.is_empty() {
             warn!(
@@ -201,7 +203,7 @@ impl StoredSet {
                 paused = %excerpt(&paused.join(", ")),
                 "deleted {}, of which {} had been paused; a row that comes back will run again, \
                  so set or raise keep_removed if rows can disappear temporarily",
-                counted(count),
+                schedule_count(count),
                 paused.len()
             );
         }
@@ -237,7 +239,7 @@ impl StoredSet {
     }
 }
 
-fn counted(schedules: usize) -> String {
+fn schedule_count(schedules: usize) -> String {
     let plural = if schedules == 1 { "" } else { "s" };
     format!("{schedules} schedule{plural}")
 }
