@@ -152,18 +152,20 @@ impl<K: Ord + Copy + Send + 'static> BlockedRows<K> {
         if !rows.get(&key).is_some_and(is_recent) {
             rows.retain(|_, row| is_recent(row));
         }
+
         let row = rows.entry(key).or_insert_with(|| Row {
             last_wait: now,
             next_lookup: Some(now + delay),
             sessions: Vec::new(),
         });
         row.last_wait = now;
+
         let blocked = Blocked {
             sessions: row.sessions.iter().map(BlockingSession::describe).collect(),
             hint: self.hint,
         };
-        let is_due = row.next_lookup.take_if(|at| *at <= now).is_some();
-        (blocked, is_due.then(|| self.task(key, lookup)))
+        let is_due = row.next_lookup.take_if(|due_at| *due_at <= now).is_some();
+        (blocked, is_due.then(|| self.lookup_task(key, lookup)))
     }
 
     /// Forgets a row that is no longer locked.
@@ -171,7 +173,7 @@ impl<K: Ord + Copy + Send + 'static> BlockedRows<K> {
         self.rows.lock().remove(key);
     }
 
-    fn task<F: Future<Output = Vec<BlockingSession>> + Send>(
+    fn lookup_task<F: Future<Output = Vec<BlockingSession>> + Send>(
         &self,
         key: K,
         lookup: F,

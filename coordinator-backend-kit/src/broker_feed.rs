@@ -21,7 +21,11 @@ pub struct ConnectionState {
 impl ConnectionState {
     /// Updates the state. Pass `true` only after all subscriptions have been restored.
     pub fn set_connected(&self, connected: bool) {
-        self.changes.send_modify(|changes| *changes += u64::from(is_up(*changes) != connected));
+        self.changes.send_modify(|changes| {
+            if is_up(*changes) != connected {
+                *changes += 1;
+            }
+        });
     }
 
     /// Returns whether the connection is up.
@@ -35,6 +39,7 @@ impl ConnectionState {
         Box::new(BrokerFeed {
             messages: Box::pin(messages),
             changes: self.changes.subscribe(),
+            // Round down to the last connected state, so that the feed reports an ongoing outage.
             reported: *self.changes.borrow() & !1,
         })
     }
@@ -47,6 +52,7 @@ fn is_up(changes: u64) -> bool {
 struct BrokerFeed {
     messages: Pin<Box<dyn Stream<Item = Bytes> + Send>>,
     changes: watch::Receiver<u64>,
+    /// The number of state changes that this feed has reported or skipped.
     reported: u64,
 }
 

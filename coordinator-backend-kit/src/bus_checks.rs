@@ -9,9 +9,9 @@ use coordinator_core::{BusError, Frame, MAX_SCOPED_BYTES, Topic};
 pub fn check_topic(operation: &'static str, topic: &Topic) -> Result<(), BusError> {
     match topic.name().len() {
         1..=MAX_SCOPED_BYTES => Ok(()),
-        given => {
-            let bad = format!("topic name is {given} bytes; it must be 1 to {MAX_SCOPED_BYTES}");
-            Err(BusError::rejected(operation, topic, bad))
+        bytes => {
+            let reason = format!("topic name is {bytes} bytes; it must be 1 to {MAX_SCOPED_BYTES}");
+            Err(BusError::rejected(operation, topic, reason))
         }
     }
 }
@@ -25,10 +25,10 @@ pub fn check_batch(batch: &[Frame], max_bytes: usize) -> Result<(), BusError> {
     for frame in batch {
         let rejected = |error: String| BusError::rejected("publish to", &frame.topic, error);
         check_topic("publish to", &frame.topic)?;
-        frame.origin.check().map_err(|bad| rejected(bad.to_string()))?;
-        let given = frame.payload.len();
-        if given > max_bytes {
-            return Err(rejected(format!("payload is {given} bytes; the limit is {max_bytes}")));
+        frame.origin.check().map_err(|error| rejected(error.to_string()))?;
+        let bytes = frame.payload.len();
+        if bytes > max_bytes {
+            return Err(rejected(format!("payload is {bytes} bytes; the limit is {max_bytes}")));
         }
         if frame.stream == 0 || frame.sequence == 0 {
             return Err(rejected("stream and sequence numbers start at 1".to_owned()));

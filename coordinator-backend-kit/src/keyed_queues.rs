@@ -5,11 +5,15 @@ use std::sync::Arc;
 
 use crate::mutex::Mutex;
 
-type Queue = Arc<tokio::sync::Mutex<()>>;
+#[derive(Debug, Default)]
+struct Queue {
+    turn: Arc<tokio::sync::Mutex<()>>,
+    callers: usize,
+}
 
 /// FIFO queues by name. A queue only exists while it has callers.
 #[derive(Debug)]
-pub struct KeyedQueues<K>(Mutex<BTreeMap<K, (Queue, usize)>>);
+pub struct KeyedQueues<K>(Mutex<BTreeMap<K, Queue>>);
 
 impl<K> Default for KeyedQueues<K> {
     fn default() -> Self {
@@ -20,14 +24,14 @@ impl<K> Default for KeyedQueues<K> {
 impl<K: Ord + Clone> KeyedQueues<K> {
     /// Runs `call` once every earlier call with this name has finished or been canceled.
     pub async fn run<T>(&self, name: K, call: impl Future<Output = T>) -> T {
-        let queue = {
+        let turn = {
             let mut queues = self.0.lock();
-            let (queue, callers) = queues.entry(name.clone()).or_default();
-            *callers += 1;
-            queue.clone()
+            let queue = queues.entry(name.clone()).or_default();
+            queue.callers += 1;
+            queue.turn.clone()
         };
         let _caller = Caller { queues: self, name };
-        let _turn = queue.lock().await;
+        let _turn = turn.lock().await;
         call.await
     }
 }
@@ -40,8 +44,10 @@ struct Caller<'a, K: Ord> {
 impl<K: Ord> Drop for Caller<'_, K> {
     fn drop(&mut self) {
         let mut queues = self.queues.0.lock();
-        if let Some((_, callers @ 2..)) = queues.get_mut(&self.name) {
-            *callers -= 1;
+        if let Some(queue) = queues.get_mut(&self.name)
+            && queue.callers > 1
+        {
+            queue.callers -= 1;
         } else {
             queues.remove(&self.name);
         }

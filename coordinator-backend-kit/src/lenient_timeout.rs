@@ -23,8 +23,8 @@ pub async fn lenient_timeout<T>(
 ) -> Result<T, TimedOut> {
     let mut work = pin!(work);
     for _ in 0..PARTS {
-        if let Ok(done) = timeout(duration / PARTS, &mut work).await {
-            return Ok(done);
+        if let Ok(output) = timeout(duration / PARTS, &mut work).await {
+            return Ok(output);
         }
     }
     Err(TimedOut)
@@ -42,7 +42,7 @@ pub async fn timeout_without_progress<F: Future>(
     progress: impl Fn() -> u64,
     future: F,
 ) -> Option<F::Output> {
-    let mut future = std::pin::pin!(future);
+    let mut future = pin!(future);
     loop {
         let before = progress();
         let output = lenient_timeout(limit, &mut future).await.ok();

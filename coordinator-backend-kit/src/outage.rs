@@ -51,8 +51,8 @@ impl Outage {
     /// Returns whether to log this failure. A failure is logged immediately if its reason has
     /// changed, and at most once a minute otherwise.
     pub fn should_report(&mut self, reason: &str) -> bool {
-        if let Some((reported_at, last)) = &self.last_report
-            && last == reason
+        if let Some((reported_at, last_reason)) = &self.last_report
+            && last_reason == reason
             && reported_at.elapsed() < REPEAT_AFTER
         {
             return false;

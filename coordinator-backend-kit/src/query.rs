@@ -129,8 +129,9 @@ impl Query {
     /// Replaces the first name of each pair with the second.
     pub fn rename(&mut self, aliases: &[(&str, &str)]) {
         for parameter in &mut self.0 {
-            if let Some((_, ours)) = aliases.iter().find(|(alias, _)| *alias == parameter.name) {
-                (*ours).clone_into(&mut parameter.name);
+            if let Some((_, canonical)) = aliases.iter().find(|(alias, _)| *alias == parameter.name)
+            {
+                (*canonical).clone_into(&mut parameter.name);
             }
         }
     }
@@ -165,11 +166,11 @@ impl Query {
         names: &[&'static str],
         parse: impl Fn(&Parameter) -> UrlResult<T>,
     ) -> UrlResult<Option<T>> {
-        let mut last = None;
+        let mut last_value = None;
         for parameter in self.take_all(names)? {
-            last = Some(parse(&parameter)?);
+            last_value = Some(parse(&parameter)?);
         }
-        Ok(last)
+        Ok(last_value)
     }
 
     /// Takes a parameter. If it is repeated, the last value applies.
@@ -211,7 +212,8 @@ impl Query {
 impl Parameter {
     /// Returns the value before decoding.
     pub fn encoded(&self) -> &str {
-        self.source.split_once('=').unwrap_or_default().1
+        let (_, value) = self.source.split_once('=').unwrap_or_default();
+        value
     }
 
     /// Returns the meaning of the word that the value equals.

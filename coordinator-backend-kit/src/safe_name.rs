@@ -7,8 +7,11 @@ use xxhash_rust::xxh3::xxh3_128;
 /// The maximum length of a name returned by [`safe_name`].
 pub const MAX_SAFE_NAME_BYTES: usize = 100;
 
+/// A hashed name ends in `__` and 32 hex digits.
+const HASH_SUFFIX_BYTES: usize = 34;
+
 /// The length of the prefix that is kept when a long name is hashed.
-pub(crate) const KEPT_BYTES: usize = MAX_SAFE_NAME_BYTES - 34;
+pub(crate) const KEPT_BYTES: usize = MAX_SAFE_NAME_BYTES - HASH_SUFFIX_BYTES;
 
 /// Encodes text as lowercase letters, digits, `-` and `_`, for use as a broker subject or store
 /// key. Distinct inputs produce distinct names, and the encoding is stable across versions.

@@ -30,7 +30,7 @@ pub fn security_report() -> SecurityReport {
 /// to if it can also connect without one.
 pub fn record_protection(mode: TlsMode, roots: &str) {
     let weakest = &mut REPORT.lock().weakest;
-    if weakest.as_ref().is_none_or(|(known, _)| mode < *known) {
+    if weakest.as_ref().is_none_or(|(weakest_mode, _)| mode < *weakest_mode) {
         *weakest = Some((mode, roots.to_owned()));
     }
 }

@@ -108,27 +108,27 @@ impl Redial {
     ) -> T {
         let pause =
             || sleep(self.interval(self.unresponsive_since.lock().map(|since| since.elapsed())));
-        let mut open = vec![Box::pin(attempt())];
+        let mut attempts = vec![Box::pin(attempt())];
         let mut timer = Box::pin(pause());
         loop {
             tokio::select! {
                 biased;
-                (result, index, _) = select_all(&mut open) => {
+                (result, index, _) = select_all(&mut attempts) => {
                     if is_conclusive(&result) {
                         *self.unresponsive_since.lock() = None;
                         return result;
                     } else if index == 0 {
                         return result;
                     }
-                    drop(open.remove(index));
+                    drop(attempts.remove(index));
                 }
                 () = &mut timer => {
                     if may_repeat() {
                         self.unresponsive_since.lock().get_or_insert_with(Instant::now);
-                        if open.len() > MAX_REPEATS {
-                            drop(open.remove(1));
+                        if attempts.len() > MAX_REPEATS {
+                            drop(attempts.remove(1));
                         }
-                        open.push(Box::pin(attempt()));
+                        attempts.push(Box::pin(attempt()));
                     }
                     timer.set(pause());
                 }

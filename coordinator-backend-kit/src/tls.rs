@@ -150,51 +150,53 @@ fn with_identity(
     let Some((certificate, key)) = identity else {
         return Ok(builder.with_no_client_auth());
     };
+
     let chain = certificates(TlsFile::Certificate, certificate)?;
-    let own =
+    let leaf =
         chain.first().ok_or_else(|| TlsFile::Certificate.error(certificate, NO_CERTIFICATES))?;
-    let secret = match key {
+    let private_key = match key {
         TlsData::File(path) => PrivateKeyDer::from_pem_file(path),
         TlsData::Pem(text) => PrivateKeyDer::from_pem_slice(text.as_bytes()),
         TlsData::Der(items) => items.concat().try_into().or(Err(pem::Error::NoItemsFound)),
     };
-    let secret = secret.map_err(|error| TlsFile::Key.unreadable(key, &error))?;
+    let private_key = private_key.map_err(|error| TlsFile::Key.unreadable(key, &error))?;
+
     // rustls's own check rejects X.509 v1 certificates, which `openssl x509 -req` often issues.
-    let Some(Ok(certified)) = CertificateFields::parse(own).map(|fields| fields.public_key())
+    let Some(Ok(certified_key)) = CertificateFields::parse(leaf).map(|fields| fields.public_key())
     else {
         return builder
-            .with_client_auth_cert(chain, secret)
+            .with_client_auth_cert(chain, private_key)
             .map_err(|error| TlsFile::Certificate.error(certificate, error));
     };
-    let secret = builder
+    let signing_key = builder
         .crypto_provider()
         .key_provider
-        .load_private_key(secret)
+        .load_private_key(private_key)
         .map_err(|error| TlsFile::Key.error(key, error))?;
-    if secret.public_key().is_some_and(|key| *key != *certified) {
+    if signing_key.public_key().is_some_and(|public_key| *public_key != *certified_key) {
         return Err(TlsFile::Key.error(key, "the key does not match the certificate"));
     }
-    let identity = SingleCertAndKey::from(CertifiedKey::new(chain, secret));
-    Ok(builder.with_client_cert_resolver(Arc::new(identity)))
+    let resolver = SingleCertAndKey::from(CertifiedKey::new(chain, signing_key));
+    Ok(builder.with_client_cert_resolver(Arc::new(resolver)))
 }
 
 /// Returns the certificates that it added. Fails if the store is still empty.
 fn add_roots(store: &mut RootCertStore, data: &TlsData) -> Result<Certificates, TlsFileError> {
-    let found = certificates(TlsFile::Roots, data)?;
-    for certificate in &found {
+    let roots = certificates(TlsFile::Roots, data)?;
+    for certificate in &roots {
         store.add(certificate.clone()).map_err(|error| TlsFile::Roots.error(data, error))?;
     }
     if store.is_empty() {
         return Err(TlsFile::Roots.error(data, NO_CERTIFICATES));
     }
-    Ok(found)
+    Ok(roots)
 }
 
 fn certificates(file: TlsFile, data: &TlsData) -> Result<Certificates, TlsFileError> {
-    let found = match data {
+    let parsed = match data {
         TlsData::File(path) => CertificateDer::pem_file_iter(path).and_then(Iterator::collect),
         TlsData::Pem(text) => CertificateDer::pem_slice_iter(text.as_bytes()).collect(),
         TlsData::Der(items) => Ok(items.iter().cloned().map(Into::into).collect()),
     };
-    found.map_err(|error| file.unreadable(data, &error))
+    parsed.map_err(|error| file.unreadable(data, &error))
 }

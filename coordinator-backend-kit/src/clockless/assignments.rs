@@ -35,8 +35,11 @@ pub(super) struct Assignments {
     loaded: Mutex<BTreeMap<RecordName, State>>,
 }
 
-/// A store identity and a revision.
-type State = (u64, Option<Revision>);
+#[derive(PartialEq, Eq)]
+struct State {
+    identity: u64,
+    revision: Option<Revision>,
+}
 
 impl Assignments {
     pub(super) fn new(handle: Arc<Handle>) -> Self {
@@ -75,8 +78,8 @@ impl AssignmentRequests for Assignments {
         let decide = |assignment: &mut AssignmentRecord, _: &_| Ok(assignment.lead(token));
         let fence = records.update(&key, Check::Intervention, decide).await?;
         // The planner would evict any owner that the mirror doesn't have yet (G7).
-        let members = members::folder(group);
-        records.namespace.list(&members).await.map_err(StoreError::indeterminate)?;
+        let member_folder = members::folder(group);
+        records.namespace.list(&member_folder).await.map_err(StoreError::indeterminate)?;
         Ok(fence)
     }
 
@@ -90,9 +93,9 @@ impl AssignmentRequests for Assignments {
         if !swap.ended.is_empty() {
             // Don't tombstone any member for a swap that is going to fail.
             let name = name(&swap.group, &swap.keyspace);
-            let members = members::folder(&swap.group);
+            let member_folder = members::folder(&swap.group);
             let (view, _) =
-                tokio::try_join!(records.read(&name), records.namespace.list(&members))?;
+                tokio::try_join!(records.read(&name), records.namespace.list(&member_folder))?;
             let trial = decide(&mut view.decode(&name)?, &view)?;
             if !matches!(trial, Swapped::Stored(_)) {
                 return Ok(trial);
@@ -131,8 +134,8 @@ impl AssignmentRequests for Assignments {
 
     async fn keyspaces(&self, group: &Group) -> StoreResult<Option<BTreeSet<Keyspace>>> {
         let folder = Kind::Assignment.folder(&[group.as_str()]);
-        let all = self.handle.records().namespace.list(&folder).await?;
-        let keyspaces = all
+        let assignments = self.handle.records().namespace.list(&folder).await?;
+        let keyspaces = assignments
             .iter()
             .map(|(name, record)| name.unescape().unwrap_or_else(|| record.header.key.clone()))
             .map(Keyspace::from)
@@ -156,13 +159,14 @@ fn name(group: &Group, keyspace: &Keyspace) -> RecordName {
 
 fn state(view: &View) -> State {
     let revision = view.record.as_ref().map(|record| record.entry.revision.clone());
-    (view.identity.id(), revision)
+    State { identity: view.identity.id(), revision }
 }
 
 /// Withholds a document that a delayed swap may have written after the data loss (Y4).
 fn withheld_for(view: &View) -> Option<Duration> {
-    let seen = view.record.as_ref().map(|record| record.revision_seen);
-    let is_new = view.identity.previous_read_at.is_some_and(|read_at| seen > Some(read_at));
+    let revision_seen = view.record.as_ref().map(|record| record.revision_seen);
+    let is_new =
+        view.identity.previous_read_at.is_some_and(|read_at| revision_seen > Some(read_at));
     if is_new && view.is_inherited() { view.context().quarantine } else { None }
 }
 

@@ -135,6 +135,7 @@ impl ClocklessBackend {
                 "max_ttl is {max_ttl:?}; it must be between {MIN_TTL:?} and 24h"
             )));
         }
+
         let seed = self.base.seed.unwrap_or_else(rand::random);
         let namespace = Arc::new(Namespace {
             store: Box::new(store),

@@ -66,12 +66,13 @@ impl Checkpoints {
             queues.entry(keyspace.clone()).or_default().clone()
         };
         let _turn = queue.lock().await;
-        let saves =
-            position.map_or(0, |position| position.as_str().len()).div_ceil(BYTES_PER_SAVE).max(1);
+
+        let bytes = position.map_or(0, |position| position.as_str().len());
+        let saves = bytes.div_ceil(BYTES_PER_SAVE).max(1);
         let mut paid_until = self.paid_until.lock().await;
         let now = Instant::now();
-        let next = now.max(*paid_until) + Duration::from_secs(saves as u64) / rate.get();
-        let delay = (next - now).saturating_sub(BURST);
+        let next_paid_until = now.max(*paid_until) + Duration::from_secs(saves as u64) / rate.get();
+        let delay = (next_paid_until - now).saturating_sub(BURST);
         if !delay.is_zero() {
             if !self.has_warned.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
@@ -81,12 +82,14 @@ impl Checkpoints {
             }
             sleep_until(now + delay).await;
         }
-        *paid_until = next;
+        *paid_until = next_paid_until;
     }
 
     async fn update<T: Send>(
         &self,
-        (group, keyspace, shard): (&Group, &Keyspace, ShardId),
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
         decide: impl Fn(&mut CheckpointRecord) -> T + Send + Sync,
     ) -> StoreResult<T> {
         let key = [group.as_str(), keyspace.as_str(), &shard.to_string()];
@@ -103,12 +106,12 @@ impl CheckpointRequests for Checkpoints {
         shard: ShardId,
         token: FencingToken,
     ) -> StoreResult<Load> {
-        self.update((group, keyspace, shard), |checkpoint| checkpoint.load(token)).await
+        self.update(group, keyspace, shard, |checkpoint| checkpoint.load(token)).await
     }
 
     async fn save(&self, new: &Checkpoint) -> StoreResult<Save> {
         self.throttle(&new.keyspace, Some(&new.position)).await;
-        self.update((&new.group, &new.keyspace, new.shard), |checkpoint| checkpoint.save(new)).await
+        self.update(&new.group, &new.keyspace, new.shard, |checkpoint| checkpoint.save(new)).await
     }
 
     async fn list(
@@ -122,7 +125,9 @@ impl CheckpointRequests for Checkpoints {
         for (name, record) in records.namespace.list(&folder).await? {
             let shard: Option<ShardId> = record.header.key.parse().ok();
             let checkpoint: CheckpointRecord = records.view(Some(record)).decode(&name)?;
-            stored.extend(shard.zip(checkpoint.stored()));
+            if let (Some(shard), Some(checkpoint)) = (shard, checkpoint.stored()) {
+                stored.insert(shard, checkpoint);
+            }
         }
         Ok(Some(stored))
     }
@@ -181,14 +186,14 @@ impl CheckpointRequests for Checkpoints {
         let Some(names) = store.names(&prefix).await.map_err(StoreError::from_read)? else {
             return Ok(None);
         };
-        let mut found = CheckpointKeyspaces::default();
+        let mut keyspaces = CheckpointKeyspaces::default();
         for escaped in names.iter().filter_map(|name| name.as_str().split('.').nth(2)) {
             match original_text(escaped) {
-                Some(name) => found.names.insert(name.into()),
-                None => found.hashed.insert(escaped.to_owned()),
+                Some(name) => keyspaces.names.insert(name.into()),
+                None => keyspaces.hashed.insert(escaped.to_owned()),
             };
         }
-        Ok(Some(found))
+        Ok(Some(keyspaces))
     }
 
     async fn replace(
@@ -199,7 +204,7 @@ impl CheckpointRequests for Checkpoints {
         new: &StoredCheckpoint,
     ) -> StoreResult<Option<bool>> {
         self.throttle(keyspace, new.position.as_ref()).await;
-        self.update((group, keyspace, shard), |checkpoint| Some(checkpoint.replace(new))).await
+        self.update(group, keyspace, shard, |checkpoint| Some(checkpoint.replace(new))).await
     }
 }
 

@@ -171,11 +171,11 @@ impl IdentityTracker {
         let min_quarantine =
             if is_inspector { Duration::ZERO } else { max_ttl.unwrap_or_default() };
         let mut first = loop {
-            if let Some(found) = load(&namespace).await? {
-                if !found.is_quarantine_shorter_than(min_quarantine) {
-                    break found;
+            if let Some(stored) = load(&namespace).await? {
+                if !stored.is_quarantine_shorter_than(min_quarantine) {
+                    break stored;
                 }
-                extend_quarantine(&namespace, &found, min_quarantine).await?;
+                extend_quarantine(&namespace, &stored, min_quarantine).await?;
                 continue;
             }
             let max_ttl = max_ttl.unwrap_or(MAX_TTL);
@@ -184,6 +184,7 @@ impl IdentityTracker {
             let new = create(&namespace, max_ttl, quarantine);
             write(&namespace, None, &new).await?;
         };
+
         if let Some(configured) = max_ttl {
             check_max_ttl(configured, first.max_ttl())?;
         }
@@ -225,35 +226,37 @@ impl IdentityTracker {
     /// Reads the identity, first replacing it if the store has lost data.
     pub(super) async fn read(&self) -> StoreResult<Arc<Identity>> {
         loop {
-            let known = self.last();
-            let found = load(&self.namespace).await?;
+            let previous = self.last();
+            let stored = load(&self.namespace).await?;
             if self.namespace.is_read_only {
-                let found = found
-                    .unwrap_or_else(|| Identity { is_deleted: true, ..Identity::clone(&known) });
-                match self.accept(found, &known) {
+                let stored = stored
+                    .unwrap_or_else(|| Identity { is_deleted: true, ..Identity::clone(&previous) });
+                match self.accept(stored, &previous) {
                     Some(identity) => return Ok(identity),
                     None => continue,
                 }
             }
-            let lost = match &found {
-                Some(found) if found.follows(&known) => self.lost_record(found.id()),
+
+            let lost = match &stored {
+                Some(stored) if stored.follows(&previous) => self.lost_record(stored.id()),
                 Some(_) | None => Some(RecordName::identity()),
             };
             if let Some(lost) = lost {
                 let cause = QuarantineCause::WritesLost;
-                if self.replace(found.as_ref(), &known, cause).await? {
+                if self.replace(stored.as_ref(), &previous, cause).await? {
                     tracing::warn!(
                         store = %self.namespace.id,
                         record = %lost,
                         "a record was deleted or restored; no new leases for {:?}",
-                        known.max_ttl().max(self.min_quarantine)
+                        previous.max_ttl().max(self.min_quarantine)
                     );
                 }
-            } else if let Some(found) = &found
-                && found.is_quarantine_shorter_than(self.min_quarantine)
+            } else if let Some(stored) = &stored
+                && stored.is_quarantine_shorter_than(self.min_quarantine)
             {
-                extend_quarantine(&self.namespace, found, self.min_quarantine).await?;
-            } else if let Some(identity) = found.and_then(|found| self.accept(found, &known)) {
+                extend_quarantine(&self.namespace, stored, self.min_quarantine).await?;
+            } else if let Some(identity) = stored.and_then(|stored| self.accept(stored, &previous))
+            {
                 return Ok(identity);
             }
         }
@@ -272,9 +275,11 @@ impl IdentityTracker {
     /// `max_ttl` has no need to extend an old quarantine (I4).
     pub(super) async fn record_age(&self, identity: &Identity) -> StoreResult<()> {
         let now = self.namespace.clocks.now();
-        let recorded = identity.age_at_write().filter(|age| *age < MAX_AGE);
-        let is_over = identity.record.held_until().is_none();
-        if is_over && recorded.is_some_and(|age| identity.age(now) >= Some(age * 2)) {
+        let is_quarantine_over = identity.record.held_until().is_none();
+        let has_doubled = |recorded_age: Duration| {
+            recorded_age < MAX_AGE && identity.age(now) >= Some(recorded_age * 2)
+        };
+        if is_quarantine_over && identity.age_at_write().is_some_and(has_doubled) {
             self.update(identity, identity.high_water(), identity.max_ttl()).await?;
         }
         Ok(())
@@ -282,7 +287,10 @@ impl IdentityTracker {
 
     /// Raises the high-water mark (K3). Returns `false` if the identity record has changed.
     pub(super) async fn raise_high_water(&self, identity: &Identity, to: u64) -> StoreResult<bool> {
-        Ok(identity.high_water() >= to || self.update(identity, to, identity.max_ttl()).await?)
+        if identity.high_water() >= to {
+            return Ok(true);
+        }
+        self.update(identity, to, identity.max_ttl()).await
     }
 
     /// Raises the store's `max_ttl`. Returns `false` if the identity record has changed.
@@ -316,47 +324,51 @@ impl IdentityTracker {
         self.namespace.mirror.lock().losses.get(&id).cloned()
     }
 
-    /// Makes `found` the last reading. Returns `None` if a concurrent read found something else,
+    /// Makes `stored` the last reading. Returns `None` if a concurrent read found something else,
     /// because either response may be the newer one.
-    fn accept(&self, mut found: Identity, known: &Identity) -> Option<Arc<Identity>> {
+    fn accept(&self, mut stored: Identity, previous: &Identity) -> Option<Arc<Identity>> {
         let mut last = self.last.lock();
-        if last.record.entry != known.record.entry && last.record.entry != found.record.entry {
+        if last.record.entry != previous.record.entry && last.record.entry != stored.record.entry {
             return None;
         }
-        found.record.carry_over_from(&last.record);
-        if found.id() == last.id() {
-            found.previous_read_at = last.previous_read_at;
-            found.read_at = found.read_at.max(last.read_at);
+
+        stored.record.carry_over_from(&last.record);
+        if stored.id() == last.id() {
+            stored.previous_read_at = last.previous_read_at;
+            stored.read_at = stored.read_at.max(last.read_at);
         } else {
             // Consecutive quarantines count as one, so a withheld assignment stays withheld (Y4).
             let was_quarantined = last.record.held_until() > Some(last.read_at);
-            let earlier = last.previous_read_at.filter(|_| was_quarantined);
-            found.previous_read_at = earlier.or(Some(last.read_at));
+            stored.previous_read_at = match last.previous_read_at {
+                Some(read_at) if was_quarantined => Some(read_at),
+                Some(_) | None => Some(last.read_at),
+            };
         }
-        if (found.id(), found.record.held_until()) != (last.id(), last.record.held_until()) {
+
+        if (stored.id(), stored.record.held_until()) != (last.id(), last.record.held_until()) {
             let mut mirror = self.namespace.mirror.lock();
-            mirror.identity = found.id();
+            mirror.identity = stored.id();
             mirror.wake_all();
         }
-        *last = Arc::new(found);
+        *last = Arc::new(stored);
         Some(last.clone())
     }
 
     async fn replace(
         &self,
-        found: Option<&Identity>,
-        known: &Identity,
+        stored: Option<&Identity>,
+        previous: &Identity,
         cause: QuarantineCause,
     ) -> StoreResult<bool> {
-        let other = found.unwrap_or(known);
-        let max_ttl = known.body.max_ttl.max(other.body.max_ttl);
+        let replaced = stored.unwrap_or(previous);
+        let max_ttl = previous.body.max_ttl.max(replaced.body.max_ttl);
         // An extended quarantine may have more than that left (I4).
         let now = self.namespace.clocks.now();
-        let left = known.quarantine(now).max(other.quarantine(now));
+        let left = previous.quarantine(now).max(replaced.quarantine(now));
         let length = max_ttl.max(self.min_quarantine).max(left.unwrap_or_default());
         let (mut header, body) = create(&self.namespace, max_ttl, Some((length, cause)));
-        header.highest_number = known.high_water().max(other.high_water());
-        write(&self.namespace, found, &(header, body)).await
+        header.highest_number = previous.high_water().max(replaced.high_water());
+        write(&self.namespace, stored, &(header, body)).await
     }
 }
 
@@ -385,11 +397,11 @@ fn create(
 /// Does nothing if the identity record has changed.
 async fn extend_quarantine(
     namespace: &Namespace,
-    found: &Identity,
+    stored: &Identity,
     length: Duration,
 ) -> StoreResult<()> {
-    let next = found.next(namespace.clocks.now(), length);
-    write(namespace, Some(found), &next).await.map(drop)
+    let next = stored.next(namespace.clocks.now(), length);
+    write(namespace, Some(stored), &next).await.map(drop)
 }
 
 async fn load(namespace: &Namespace) -> StoreResult<Option<Identity>> {

@@ -14,7 +14,7 @@ use super::mirror::CLEANUP_DELAY;
 use super::name::{Kind, RecordName};
 use super::namespace::{Namespace, StoreResult};
 use super::record::{Header, Record};
-use super::store::Revision;
+use super::store::{Revision, Write};
 use super::time::{Now, millis};
 use super::update::Records;
 
@@ -54,7 +54,7 @@ pub(super) async fn run(records: &Records, cleans_store: bool) {
 
 async fn sweep(records: &Records, kept: &mut Kept, is_full: bool) -> StoreResult<()> {
     let namespace = &records.namespace;
-    let all = namespace.mirror.lock().records("");
+    let mirrored = namespace.mirror.lock().records("");
     let identity = records.identity.last();
     let now = namespace.clocks.now();
     // During a quarantine, holders may still restore leases that appear to have expired (I6).
@@ -64,7 +64,7 @@ async fn sweep(records: &Records, kept: &mut Kept, is_full: bool) -> StoreResult
     records.identity.end_quarantine(&identity).await?;
     records.identity.record_age(&identity).await?;
 
-    let last_unconfirmed = all
+    let last_unconfirmed = mirrored
         .iter()
         .filter(|(_, record)| record.held_until().is_some() && record.is_unconfirmed(now))
         .map(|(_, record)| record.header.written_at)
@@ -72,11 +72,12 @@ async fn sweep(records: &Records, kept: &mut Kept, is_full: bool) -> StoreResult
     kept.retain(|name, revision| {
         namespace.cached(name).is_some_and(|cached| cached.entry.revision == *revision)
     });
+
     // A lease can be released right after its renewal, and peers expect it to last its whole TTL.
     let min_retention = records.identity.longest_ttl() + CLEANUP_DELAY + LAG_ALLOWANCE;
     let mut removable = Vec::new();
     let mut outcome = list_omitted(namespace).await;
-    for (name, record) in all {
+    for (name, record) in mirrored {
         let is_shared = record.entry.foreign_holder.is_some() && name.kind() == Some(Kind::Lease);
         if is_shared || record.header.sequence == 0 || kept.contains_key(&name) {
             continue;
@@ -112,7 +113,11 @@ async fn mark_free(records: &Records, name: &RecordName, record: &Record) -> Sto
     // Fleet time is past every expiry in the body, so the body can stay as it is.
     let header = Header { held_for: Duration::ZERO, ..record.header.next(now) };
     let value = header.encode(record.body.as_deref().unwrap_or_default())?;
-    records.namespace.swap(name, Some(record), (value, None), now.steady).await.map(drop)
+    records
+        .namespace
+        .swap(name, Some(record), Write { value, holder: None }, now.steady)
+        .await
+        .map(drop)
 }
 
 fn retention(name: &RecordName, is_full: bool) -> Option<Duration> {
@@ -155,9 +160,10 @@ async fn remove(
     // Requests fall back to the high-water mark if a record is missing, so raise it first.
     let namespace = &records.namespace;
     let identity = records.identity.read().await?;
-    if identity.quarantine(namespace.clocks.now()).is_some()
-        || !records.identity.raise_high_water(&identity, highest).await?
-    {
+    if identity.quarantine(namespace.clocks.now()).is_some() {
+        return Ok(());
+    }
+    if !records.identity.raise_high_water(&identity, highest).await? {
         return Ok(());
     }
 

@@ -48,13 +48,13 @@ impl LeaseRequests for Leases {
     async fn acquire(&self, claim: &Claim) -> StoreResult<Acquisition> {
         let records = self.0.records();
         let blocked = || blocker(records, claim).map(Acquisition::HeldBy);
-        let known = || if records.is_followed(&topic(claim)) { blocked() } else { None };
-        if let Some(held) = known() {
+        let cached_response = || if records.is_followed(&topic(claim)) { blocked() } else { None };
+        if let Some(held) = cached_response() {
             return Ok(held);
         }
         let decide = |lease: &mut _, view: &_| acquire(records, lease, claim, view);
         let key = [claim.key.as_str()];
-        match records.update_unless(known, &key, Check::Grant, decide).await? {
+        match records.update_unless(cached_response, &key, Check::Grant, decide).await? {
             Acquisition::Granted(_) if lost_lease_ends_in(records).is_some() => {
                 Err(lost_in_flight())
             }
@@ -118,7 +118,7 @@ impl LeaseRequests for Leases {
         try_join_all(reads).await.map(Some)
     }
 
-    /// Q8.
+    /// Vacates the free keys as one batch, which shares its identity reads (Q8).
     async fn vacate(&self, keys: &[Key]) -> StoreResult<Vec<bool>> {
         let records = self.0.records();
         let decide = |lease: &mut LeaseRecord, view: &View| {
@@ -156,11 +156,11 @@ impl LeaseRequests for Leases {
         let records = self.0.records();
         let name = RecordName::of_lease(key);
         let identify = |holder: Holder| (holder.owner, holder.token, holder.unconfirmed);
-        let known = cached_holder(records, &name).map(identify);
+        let initial_holder = cached_holder(records, &name).map(identify);
         let timer = || {
             let holder = cached_holder(records, &name);
             let free_in = holder.as_ref().and_then(|holder| holder.free_in);
-            (holder.map(identify) == known).then(|| free_in.unwrap_or(Duration::MAX))
+            (holder.map(identify) == initial_holder).then(|| free_in.unwrap_or(Duration::MAX))
         };
         records.wait(name.as_str(), timer).await;
         Ok(())
@@ -171,11 +171,12 @@ impl LeaseRequests for Leases {
         let name = RecordName::of_lease(&claim.key);
         let is_ours = |holder: Holder| (holder.instance, holder.token) == (claim.instance, token);
         // Only report a change. Otherwise, a holder that can't renew would be woken in a loop.
-        let mut is_first = true;
+        let mut is_first_check = true;
         let timer = || {
-            let is_calm =
-                std::mem::take(&mut is_first) || cached_holder(records, &name).is_some_and(is_ours);
-            is_calm.then_some(Duration::MAX)
+            let keeps_waiting =
+                is_first_check || cached_holder(records, &name).is_some_and(is_ours);
+            is_first_check = false;
+            keeps_waiting.then_some(Duration::MAX)
         };
         records.wait(name.as_str(), timer).await;
         Ok(())
@@ -186,9 +187,10 @@ impl LeaseRequests for Leases {
     async fn store_status(&self) -> StoreResult<Option<StoreStatus>> {
         let records = self.0.records();
         let identity = records.identity.read().await?;
-        let recorded = identity.quarantine(records.namespace.clocks.now());
-        let cause = recorded.map_or(QuarantineCause::WritesLost, |_| identity.cause());
-        let left = recorded.max(lost_lease_ends_in(records));
+        let quarantine = identity.quarantine(records.namespace.clocks.now());
+        let cause =
+            if quarantine.is_some() { identity.cause() } else { QuarantineCause::WritesLost };
+        let left = quarantine.max(lost_lease_ends_in(records));
         let mut status = StoreStatus::new(identity.max_ttl());
         status.quarantine = left.map(|left| QuarantineStatus::new(cause, left));
         Ok(Some(status))

@@ -31,8 +31,8 @@ impl Body for GroupRecord {
         let held_for = members.iter().filter_map(expires_in).max();
         header.held_for = held_for.unwrap_or_default();
         header.versions = versions;
-        let last = self.last_incarnation(&header.key.as_str().into());
-        header.highest_number = last.unwrap_or_default().get();
+        let last_incarnation = self.last_incarnation(&header.key.as_str().into());
+        header.highest_number = last_incarnation.unwrap_or_default().get();
         held_for.map(|_| header.key.clone())
     }
 
@@ -56,10 +56,10 @@ impl Members {
 
     /// Allows one listing per TTL. A watch often lags because the store is already overloaded.
     fn may_list(&self, beat: &Heartbeat, now: Moment) -> bool {
-        let mut next = self.next_listing.lock();
-        next.retain(|_, allowed_at| *allowed_at > now);
-        let is_due = !next.contains_key(&beat.group);
-        next.entry(beat.group.clone()).or_insert(now + beat.ttl);
+        let mut next_listing = self.next_listing.lock();
+        next_listing.retain(|_, allowed_at| *allowed_at > now);
+        let is_due = !next_listing.contains_key(&beat.group);
+        next_listing.entry(beat.group.clone()).or_insert(now + beat.ttl);
         is_due
     }
 }
@@ -80,7 +80,7 @@ impl MemberRequests for Members {
         drop(admission);
 
         if let Joined::Member { incarnation, snapshot, .. } = &mut joined {
-            let granted = snapshot.get(&request.id, *incarnation).and_then(expires_in);
+            let granted_ttl = snapshot.get(&request.id, *incarnation).and_then(expires_in);
             records.namespace.list(&folder).await.map_err(StoreError::indeterminate)?;
             *snapshot = cached_snapshot(records, &folder);
             let own = snapshot
@@ -91,7 +91,7 @@ impl MemberRequests for Members {
             // The caller counts this from when it sent the join, so don't subtract the time that
             // has passed since then as well (T1).
             if let MemberState::Live { expires_in, .. } = &mut own.state {
-                *expires_in = granted.unwrap_or(*expires_in);
+                *expires_in = granted_ttl.unwrap_or(*expires_in);
             }
         }
         Ok(joined)
@@ -103,6 +103,7 @@ impl MemberRequests for Members {
         if !records.identity.covers(beat.ttl) {
             records.identity.read().await?;
         }
+
         let decide = |member: &mut GroupRecord, view: &View| {
             let outcome = member.heartbeat(beat, &view.identity.memory(), view.now.fleet);
             if matches!(outcome, HeartbeatOutcome::Alive { .. }) {
@@ -113,9 +114,10 @@ impl MemberRequests for Members {
         let key = [beat.group.as_str(), beat.id.as_str()];
         // After an outage, the member can't wait for a listing, which a restarted store throttles (T6).
         let previous = records.namespace.cached(&Kind::Member.name(&key));
-        let is_late = previous.and_then(|record| record.held_until())
-            < Some(records.namespace.clocks.steady() + beat.ttl / 2);
+        let held_until = previous.and_then(|record| record.held_until());
+        let is_late = held_until < Some(records.namespace.clocks.steady() + beat.ttl / 2);
         let mut outcome = records.update(&key, Check::Renewal, decide).await?;
+
         if let HeartbeatOutcome::Alive { news, .. } = &mut outcome {
             let now = records.namespace.clocks.steady();
             if !is_late && !records.namespace.is_mirror_current() && self.may_list(beat, now) {
@@ -207,22 +209,22 @@ fn expires_in(member: &Member) -> Option<Duration> {
 }
 
 fn count_live(records: &Records, folder: &str) -> usize {
-    let all = records.namespace.mirror.lock().records(folder);
+    let member_records = records.namespace.mirror.lock().records(folder);
     let now = records.namespace.clocks.steady();
-    all.iter().filter(|(_, record)| record.held_until() > Some(now)).count()
+    member_records.iter().filter(|(_, record)| record.held_until() > Some(now)).count()
 }
 
 fn cached_snapshot(records: &Records, folder: &str) -> Snapshot {
-    let (versions, all) = {
+    let (versions, member_records) = {
         let mirror = records.namespace.mirror.lock();
         (mirror.versions(folder), mirror.records(folder))
     };
     let mut members = Vec::new();
-    for (name, record) in all {
+    for (name, record) in member_records {
         let view = records.view(Some(record));
         // A damaged record counts as missing, which doesn't end its member (G7).
-        let record: GroupRecord = view.decode(&name).unwrap_or_default();
-        for mut member in record.snapshot(view.now.fleet).members {
+        let body: GroupRecord = view.decode(&name).unwrap_or_default();
+        for mut member in body.snapshot(view.now.fleet).members {
             member.unconfirmed = view.is_unconfirmed() && expires_in(&member).is_some();
             members.push(member);
         }

@@ -124,7 +124,7 @@ impl Mirror {
             .get(name)
             .filter(|slot| !self.losses.contains_key(&slot.identity))
             .and_then(|slot| slot.record.as_deref())
-            .is_some_and(|known| was_lost(name, known, None, now))
+            .is_some_and(|cached| was_lost(name, cached, None, now))
     }
 
     /// Records the response to a request that began at `ticket`. Returns `false` if it raced with
@@ -138,17 +138,19 @@ impl Mirror {
     ) -> bool {
         let now = clocks.steady;
         let slot = self.slots.get(name);
-        let known = slot.and_then(|slot| slot.record.as_deref());
-        let order = match (&found, known) {
-            (Some(found), Some(known)) => found.compare(known),
+        let cached = slot.and_then(|slot| slot.record.as_deref());
+        let order = match (&found, cached) {
+            (Some(found), Some(cached)) => found.compare(cached),
             (None, None) => Some(Ordering::Equal),
             (Some(_), None) | (None, Some(_)) => None,
         };
+
         if let Some(slot) = slot {
             if slot.updated > ticket && order.is_none_or(Ordering::is_lt) {
                 return order.is_some();
             }
-            if let Some(lost) = known.filter(|known| was_lost(name, known, found.as_ref(), now)) {
+            if let Some(lost) = cached.filter(|cached| was_lost(name, cached, found.as_ref(), now))
+            {
                 // The steady clock stops during a suspend, which may have outlasted a cleanup.
                 let has_slept = Some(slot.updated_at) < clocks.resumed;
                 let latest = if has_slept { now + Duration::MAX } else { now };
@@ -164,10 +166,12 @@ impl Mirror {
                 }
             }
         }
+
         // The watch will never deliver a state that the first listing left out.
         let may_be_omitted = slot.is_none() && name.is_lease() && self.partial_since.is_some();
         let is_watched = name.is_watched() && !may_be_omitted;
-        if self.store(name, found, now) && is_watched && self.undelivered.is_none() {
+        let has_changed = self.store(name, found, now);
+        if has_changed && is_watched && self.undelivered.is_none() {
             self.undelivered = self.get(name).map(|record| (name.clone(), record));
         }
         true
@@ -181,10 +185,10 @@ impl Mirror {
         };
         self.undelivered.take_if(|(awaited, record)| *awaited == *name && !is_before(record));
         match self.get(name) {
-            Some(known) if is_before(&known) => {
+            Some(cached) if is_before(&cached) => {
                 self.slots.get(name).is_some_and(|slot| !slot.is_delivered)
             }
-            Some(known) if was_lost(name, &known, new.as_ref(), now) => false,
+            Some(cached) if was_lost(name, &cached, new.as_ref(), now) => false,
             Some(_) | None => {
                 self.store(name, new, now);
                 if let Some(slot) = self.slots.get_mut(name) {
@@ -199,8 +203,8 @@ impl Mirror {
     pub(super) fn prune(&mut self, now: Moment) {
         self.signals.retain(|_, signal| Arc::strong_count(signal) > 1);
         self.slots.retain(|name, slot| {
-            (slot.record.is_some() && name.is_watched())
-                || now.since(slot.updated_at) < SLOT_RETENTION
+            let has_watched_record = slot.record.is_some() && name.is_watched();
+            has_watched_record || now.since(slot.updated_at) < SLOT_RETENTION
         });
     }
 
@@ -233,19 +237,26 @@ impl Mirror {
     }
 
     fn update_versions(&mut self, folder: &str, old: Option<&Record>, new: Option<&Record>) {
-        let (members, reports) = match (old, new) {
-            (Some(old), Some(new)) if new.compare(old) == Some(Ordering::Greater) => {
-                let (old, new) = (old.header.versions, new.header.versions);
-                (old.members != new.members, old.reports != new.reports)
-            }
-            _ => (true, false),
-        };
-        if members || reports {
-            let versions = self.versions.entry(folder.to_owned()).or_default();
-            versions.members = Version::new(versions.members.get() + u64::from(members));
-            versions.reports = Version::new(versions.reports.get() + u64::from(reports));
-            self.wake(folder);
+        let mut members_changed = true;
+        let mut reports_changed = false;
+        if let (Some(old), Some(new)) = (old, new)
+            && new.compare(old) == Some(Ordering::Greater)
+        {
+            members_changed = old.header.versions.members != new.header.versions.members;
+            reports_changed = old.header.versions.reports != new.header.versions.reports;
         }
+        if !members_changed && !reports_changed {
+            return;
+        }
+
+        let versions = self.versions.entry(folder.to_owned()).or_default();
+        if members_changed {
+            versions.members = Version::new(versions.members.get() + 1);
+        }
+        if reports_changed {
+            versions.reports = Version::new(versions.reports.get() + 1);
+        }
+        self.wake(folder);
     }
 
     fn wake(&self, topic: &str) {
@@ -255,17 +266,17 @@ impl Mirror {
     }
 }
 
-/// Returns whether only data loss can explain that the store had `known` and later had `found`.
-fn was_lost(name: &RecordName, known: &Record, found: Option<&Record>, now: Moment) -> bool {
+/// Returns whether only data loss can explain that the store had `cached` and later had `found`.
+fn was_lost(name: &RecordName, cached: &Record, found: Option<&Record>, now: Moment) -> bool {
     // All records that other programs create share one lineage, and start without a value.
     let is_recreated =
-        |found: &Record| found.entry.value.is_empty() && !known.entry.value.is_empty();
+        |found: &Record| found.entry.value.is_empty() && !cached.entry.value.is_empty();
     if let Some(found) = found
-        && found.header.lineage == known.header.lineage
+        && found.header.lineage == cached.header.lineage
         && !is_recreated(found)
     {
-        return found.header.sequence <= known.header.sequence
-            && found.entry.value != known.entry.value;
+        return found.header.sequence <= cached.header.sequence
+            && found.entry.value != cached.entry.value;
     }
-    name.is_permanent() || known.held_until().is_some_and(|until| now < until + CLEANUP_DELAY)
+    name.is_permanent() || cached.held_until().is_some_and(|until| now < until + CLEANUP_DELAY)
 }

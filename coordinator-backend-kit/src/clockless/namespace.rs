@@ -101,9 +101,12 @@ impl Namespace {
         for name in unlisted {
             // A listing may depend on an index that an operator can edit, so a load confirms the first loss.
             let now = self.clocks.now();
-            if self.mirror.lock().would_miss(&name, now.steady)
-                || !self.mirror.lock().on_response(&name, None, ticket, now)
-            {
+            if self.mirror.lock().would_miss(&name, now.steady) {
+                self.load(&name).await?;
+                continue;
+            }
+            let has_raced = !self.mirror.lock().on_response(&name, None, ticket, now);
+            if has_raced {
                 self.load(&name).await?;
             }
         }
@@ -140,13 +143,13 @@ impl Namespace {
         Unresolved { ambiguous: [ambiguous, raced].concat(), unlisted }
     }
 
-    /// Replaces `expected` with a value that was computed at `decided`. Returns `false` on a conflict.
+    /// Replaces `expected` with a value that was computed at `decided_at`. Returns `false` on a conflict.
     pub(super) async fn swap(
         &self,
         name: &RecordName,
         expected: Option<&Record>,
-        (value, holder): (Bytes, Option<LeaseHolder>),
-        decided: Moment,
+        Write { value, holder }: Write,
+        decided_at: Moment,
     ) -> StoreResult<bool> {
         let ticket = self.mirror.lock().ticket();
         let expected = expected.map(|record| &record.entry.revision);
@@ -155,7 +158,7 @@ impl Namespace {
         };
         let now = self.clocks.steady();
         let mut record = Record::new(Entry::new(revision, value), now);
-        record.value_seen = decided;
+        record.value_seen = decided_at;
         self.mirror.lock().on_response(name, Some(record), ticket, self.clocks.now());
         Ok(true)
     }
@@ -170,7 +173,7 @@ impl Namespace {
     ) -> StoreResult<Option<Revision>> {
         self.check_writable()?;
         let swap = self.store.swap(name, expected, Write { value, holder });
-        in_time(swap).await.map_err(StoreError::from_write).inspect_err(|error| {
+        with_timeout(swap).await.map_err(StoreError::from_write).inspect_err(|error| {
             if error.cause_as::<StoreFull>().is_some() {
                 self.full.notify_one();
             }
@@ -179,7 +182,7 @@ impl Namespace {
 
     pub(super) async fn delete(&self, name: &RecordName, expected: &Revision) -> StoreResult<bool> {
         self.check_writable()?;
-        in_time(self.store.delete(name, expected)).await.map_err(StoreError::from_write)
+        with_timeout(self.store.delete(name, expected)).await.map_err(StoreError::from_write)
     }
 
     fn check_writable(&self) -> StoreResult<()> {
@@ -226,10 +229,10 @@ impl Scope<'_> {
 }
 
 pub(super) async fn read<T>(call: impl Future<Output = Result<T, BoxError>>) -> StoreResult<T> {
-    in_time(call).await.map_err(StoreError::from_read)
+    with_timeout(call).await.map_err(StoreError::from_read)
 }
 
-async fn in_time<T>(call: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
+async fn with_timeout<T>(call: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
     lenient_timeout(REQUEST_TIMEOUT, call)
         .await
         .map_err(|_| format!("the store did not respond within {REQUEST_TIMEOUT:?}"))?

@@ -62,7 +62,9 @@ impl Probe<'_> {
         self.header = self.header.next(self.namespace.clocks.now());
         let value = self.header.encode(&[])?;
         let written = self.namespace.write(&self.name, expected, value, None).await?;
-        self.current = written.clone().or(self.current.take());
+        if written.is_some() {
+            self.current.clone_from(&written);
+        }
         Ok(written)
     }
 
@@ -80,10 +82,10 @@ fn interrupted() -> StoreError {
     StoreError::unavailable("the store denied a valid write during the compare-and-swap check")
 }
 
-fn forbid(happened: bool, what: &str) -> StoreResult<()> {
+fn forbid(happened: bool, defect: &str) -> StoreResult<()> {
     if happened {
         return Err(StoreError::rejected(format!(
-            "the store's compare-and-swap is broken: it {what}; use a store or version that \
+            "the store's compare-and-swap is broken: it {defect}; use a store or version that \
              enforces conditional writes"
         )));
     }

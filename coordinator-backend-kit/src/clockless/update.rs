@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::rules::{Refusal, RequestContext, TimedRecord};
-use coordinator_core::{Bytes, Guarantees, Key, StoreId};
+use coordinator_core::{Guarantees, Key, StoreId};
 use futures_util::future::try_join_all;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, timeout};
@@ -15,7 +15,7 @@ use super::identity::{Identity, IdentityTracker};
 use super::name::{Kind, RecordName};
 use super::namespace::{Namespace, StoreResult};
 use super::record::{CachedBody, Header, Record, damaged};
-use super::store::LeaseHolder;
+use super::store::{LeaseHolder, Write};
 use super::time::Now;
 use crate::mutex::Mutex;
 use crate::store_adapter::StoreInfo;
@@ -145,10 +145,10 @@ impl Records {
     /// Reads a record and the identity under which it was read.
     pub(super) async fn read(&self, name: &RecordName) -> StoreResult<View> {
         loop {
-            let known = self.identity.last().id();
+            let id_before = self.identity.last().id();
             let record = self.namespace.load(name).await?;
             let identity = self.identity.read().await?;
-            if identity.id() == known {
+            if identity.id() == id_before {
                 let now = self.namespace.clocks.now();
                 return Ok(View { record, identity, now });
             }
@@ -161,18 +161,18 @@ impl Records {
     /// afterward. A held record can answer a repeated claim without a write, so the process must
     /// have seen it before reading the identity.
     async fn read_concurrently(&self, name: &RecordName) -> StoreResult<View> {
-        let known = self.identity.last().id();
+        let id_before = self.identity.last().id();
         let cached = self.namespace.cached(name);
         let (record, _) = tokio::try_join!(self.namespace.load(name), self.identity.read())?;
         let is_doubtful = record.as_ref().is_some_and(|found| {
             let is_new = cached.is_none_or(|cached| cached.entry != found.entry);
-            found.header.identity != known || (is_new && found.held_until().is_some())
+            found.header.identity != id_before || (is_new && found.held_until().is_some())
         });
-        if self.identity.last().id() == known && (is_doubtful || self.identity.is_suspect()) {
+        if self.identity.last().id() == id_before && (is_doubtful || self.identity.is_suspect()) {
             self.identity.read().await?;
         }
         let view = self.view(record);
-        if view.identity.id() == known {
+        if view.identity.id() == id_before {
             return Ok(view);
         }
         self.read(name).await
@@ -188,22 +188,22 @@ impl Records {
         self.update_unless(|| None, key, check, decide).await
     }
 
-    /// Like [`update`](Self::update), but first lets `known` supply the response before each attempt.
+    /// Like [`update`](Self::update), but first tries `cached_response` before each attempt.
     pub(super) async fn update_unless<B: Body, T>(
         &self,
-        known: impl Fn() -> Option<T>,
+        cached_response: impl Fn() -> Option<T>,
         key: &[&str],
         check: Check,
         decide: impl Fn(&mut B, &View) -> Result<T, Refusal>,
     ) -> StoreResult<T> {
         let name = B::KIND.name(key);
         let _turn = self.turn(&name).await;
-        let mut last_shortcut = 0;
+        let mut last_shortcut_attempt = 0;
         for attempt in 0..MAX_ATTEMPTS {
-            if let Some(response) = known() {
+            if let Some(response) = cached_response() {
                 return Ok(response);
             }
-            let shortcut = self.shortcut(&name, check).filter(|_| attempt <= last_shortcut);
+            let shortcut = self.shortcut(&name, check).filter(|_| attempt <= last_shortcut_attempt);
             let is_shortcut = shortcut.is_some();
             let view = match shortcut {
                 Some(view) => view,
@@ -236,7 +236,7 @@ impl Records {
                 // After an outage, the mirror lacks an earlier renewal whose response was lost. Time
                 // is short then, so only load what the watch would have delivered (T6).
                 self.namespace.load(&name).await?;
-                last_shortcut = 1;
+                last_shortcut_attempt = 1;
             }
             // A conflict means another writer made progress. Add jitter so that no writer starves.
             if attempt > 0 {
@@ -260,9 +260,9 @@ impl Records {
         for key in keys {
             attempts.push(self.swap_once(key, identity.clone(), &decide));
         }
-        let attempts = try_join_all(attempts).await?;
-        let results = attempts.iter().map(Option::is_some).collect();
-        let written: Vec<_> = attempts.into_iter().flatten().collect();
+        let outcomes = try_join_all(attempts).await?;
+        let results = outcomes.iter().map(Option::is_some).collect();
+        let written: Vec<_> = outcomes.into_iter().flatten().collect();
         if !written.is_empty() {
             self.confirm(&written).await?;
         }
@@ -280,13 +280,14 @@ impl Records {
         let name = B::KIND.name(&key);
         let record = match self.namespace.cached(&name) {
             None => self.namespace.load(&name).await?,
-            known => known,
+            cached => cached,
         };
         let view = View { record, identity, now: self.namespace.clocks.now() };
         let mut body: B = view.decode(&name)?;
         if !decide(&mut body, &view) {
             return Ok(None);
         }
+
         let mut header = self.next_header(&key, &view, Check::Grant);
         let write = self.encode(&mut header, body)?;
         let expected = view.record.as_deref();
@@ -352,18 +353,15 @@ impl Records {
         header
     }
 
-    fn encode<B: Body>(
-        &self,
-        header: &mut Header,
-        mut body: B,
-    ) -> StoreResult<(Bytes, Option<LeaseHolder>)> {
-        let name = body.describe(header);
+    fn encode<B: Body>(&self, header: &mut Header, mut body: B) -> StoreResult<Write> {
+        let holder_name = body.describe(header);
         let ttl = header.held_for;
         let limit = self.namespace.store.max_value_bytes();
         loop {
             let value = header.encode(&body.to_bytes())?;
             if value.len() <= limit {
-                return Ok((value, name.map(|name| LeaseHolder { name, ttl })));
+                let holder = holder_name.map(|name| LeaseHolder { name, ttl });
+                return Ok(Write { value, holder });
             }
             if !body.shrink() {
                 let kind = B::KIND.as_str();
@@ -386,6 +384,7 @@ impl Records {
                 self.namespace.load(name).await.map_err(StoreError::indeterminate)?;
             }
         }
+
         let identity = self.identity.read().await.map_err(StoreError::indeterminate)?;
         for Written { view, header, .. } in swaps {
             if identity.id() != view.identity.id() {
@@ -396,6 +395,7 @@ impl Records {
                 return Err(StoreError::indeterminate("the request was delayed past a cleanup"));
             }
         }
+
         // This process may exit before its janitor runs. If the write fails, the next one repeats it.
         self.identity.end_quarantine(&identity).await.ok();
         Ok(())

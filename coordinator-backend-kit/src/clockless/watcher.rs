@@ -18,6 +18,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
+const FAILURES_BEFORE_WARNING: u32 = 4;
 
 /// Opens the first watch. Its listing is complete unless the store has an identity (Y9).
 pub(super) async fn open(namespace: &Namespace) -> StoreResult<(Listing, Changes)> {
@@ -31,13 +32,13 @@ pub(super) async fn open(namespace: &Namespace) -> StoreResult<(Listing, Changes
 }
 
 /// Runs forever, starting with the watch that was opened while connecting.
-pub(super) async fn run(records: &Records, mut first: Option<Changes>) {
+pub(super) async fn run(records: &Records, mut first_watch: Option<Changes>) {
     let namespace = &records.namespace;
     let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
     let mut failures = 0_u32;
     loop {
         let began = Instant::now();
-        let outcome = watch(records, first.take()).await;
+        let outcome = watch(records, first_watch.take()).await;
         namespace.mirror.lock().set_watching(false);
         if began.elapsed() > STALL_TIMEOUT * 2 {
             backoff.reset();
@@ -46,7 +47,7 @@ pub(super) async fn run(records: &Records, mut first: Option<Changes>) {
         if let Err(error) = outcome {
             failures += 1;
             // One failure is routine. After that, warn less and less often.
-            if failures >= 4 && failures.is_power_of_two() {
+            if failures >= FAILURES_BEFORE_WARNING && failures.is_power_of_two() {
                 tracing::warn!(store = %namespace.id, %error, "cannot watch the store; handoffs may be slow");
             }
         }
@@ -71,6 +72,7 @@ async fn watch(records: &Records, opened: Option<Changes>) -> StoreResult<()> {
         if records.identity.last().id() != identity {
             return Ok(());
         }
+
         let next = poll_fn(|context| changes.as_mut().poll_next(context));
         let (name, entry) = tokio::select! {
             biased;
@@ -84,6 +86,7 @@ async fn watch(records: &Records, opened: Option<Changes>) -> StoreResult<()> {
                 continue;
             }
         };
+
         quiet_since = namespace.clocks.steady();
         if name.kind() == Some(Kind::Identity) {
             records.identity.read().await?;
@@ -105,9 +108,9 @@ async fn check_silence(namespace: &Namespace, since: Moment) -> StoreResult<Mome
     if now.since(since) < STALL_TIMEOUT {
         return Ok(since);
     }
-    let all = namespace.mirror.lock().records("");
+    let mirrored = namespace.mirror.lock().records("");
     let period = Some(since)..Some(now);
-    let last_expired = all
+    let last_expired = mirrored
         .iter()
         .filter(|(_, record)| period.contains(&record.held_until()))
         .max_by_key(|(_, record)| record.revision_seen);

@@ -7,7 +7,7 @@ use coordinator_core::trust::{MAX_TTL, MIN_TTL};
 use coordinator_core::{Backend, StoreId};
 
 use super::liveness::Liveness;
-use super::namespace::{Namespace, with_timeout};
+use super::namespace::{IfEmpty, Namespace, with_timeout};
 use super::requests::Tables;
 use super::store::RecordStore;
 use crate::max_ttl::check_max_ttl;
@@ -120,12 +120,16 @@ impl RecordBackend {
                     "max_ttl is {max_ttl:?}; it must be between {MIN_TTL:?} and 24h"
                 )));
             }
+
             let mut namespace = Namespace::new(store, id, max_ttl, self.is_inspector);
             namespace.is_read_only = self.is_read_only;
             let namespace = Arc::new(namespace);
-            let identity = with_timeout(namespace.identity(self.trust_empty_store)).await?;
+            let if_empty =
+                if self.trust_empty_store { IfEmpty::Trust } else { IfEmpty::Quarantine };
+            let identity = with_timeout(namespace.identity(if_empty)).await?;
             // A read-only process checks this only here, so it can follow a fleet that starts later.
             check_max_ttl(max_ttl, identity.max_ttl)?;
+
             let liveness = Liveness {
                 namespace: namespace.clone(),
                 fast_takeover: self.fast_takeover,

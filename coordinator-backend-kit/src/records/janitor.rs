@@ -7,7 +7,7 @@ use coordinator_core::FencingToken;
 use coordinator_core::rules::{LEASE_RETENTION, LeaseRecord};
 use tokio::task::JoinHandle;
 
-use super::namespace::{Namespace, with_timeout};
+use super::namespace::{IfEmpty, Namespace, with_timeout};
 use super::store::LEASE_PREFIX;
 use super::stored_record::decode;
 use crate::mutex::Mutex;
@@ -29,10 +29,8 @@ impl Janitor {
     /// Starts the cleanup task. The first sweep runs immediately, so that short-lived processes
     /// also clean up.
     pub(super) fn start(namespace: &Arc<Namespace>) -> Self {
-        let task = namespace
-            .store
-            .record_cleanup()
-            .map(|_| Mutex::new(tokio::spawn(run(Arc::downgrade(namespace)))));
+        let can_delete = namespace.store.record_cleanup().is_some();
+        let task = can_delete.then(|| Mutex::new(tokio::spawn(run(Arc::downgrade(namespace)))));
         Self { namespace: namespace.clone(), task }
     }
 
@@ -96,31 +94,32 @@ async fn sweep_page(
         return Ok(None);
     }
     // Bypass the shared read so that requests never wait for cleanup.
-    let (identity, now) = tokio::try_join!(namespace.identity(false), namespace.now())?;
+    let (identity, now) =
+        tokio::try_join!(namespace.identity(IfEmpty::Quarantine), namespace.now())?;
     // During a quarantine, holders may still restore leases that appear to have expired (I6).
     if identity.quarantine(now).is_some() {
         return Ok(None);
     }
 
-    let found = page.len();
+    let listed = page.len();
     let mut removable = Vec::new();
-    let mut highest = FencingToken::default();
+    let mut highest_token = FencingToken::default();
     for (name, stored) in page {
         if let Some((_, lease)) = decode::<LeaseRecord>(&stored.value, identity, now)
             && lease.is_removable(now.wall, LEASE_RETENTION)
         {
-            highest = highest.max(lease.token());
+            highest_token = highest_token.max(lease.token());
             removable.push((name, stored.revision));
         }
     }
-    let kept = found - removable.len();
+    let kept = listed - removable.len();
     if !removable.is_empty() {
         // Raise the high-water mark before deleting, because requests fall back to it when a record
         // is missing.
-        if !namespace.raise_high_water(identity, highest).await? {
+        if !namespace.raise_high_water(identity, highest_token).await? {
             return Ok(None);
         }
         cleanup.remove(removable).await.map_err(StoreError::from_write)?;
     }
-    Ok((found >= page_size).then_some(kept))
+    Ok((listed >= page_size).then_some(kept))
 }

@@ -36,7 +36,8 @@ impl Liveness {
     }
 
     pub(super) fn live_holder(&self, lease: &LeaseRecord, now: Moment) -> Option<Holder> {
-        lease.holder(now).filter(|_| !self.is_holder_dead(lease, now))
+        let holder = lease.holder(now)?;
+        if self.is_holder_dead(lease, now) { None } else { Some(holder) }
     }
 
     /// Removes another process's proof from a lease that this process now relies on too.
@@ -74,13 +75,13 @@ impl Liveness {
         if proofs.is_empty() || context.quarantine.is_some() {
             return None;
         }
-        let own = self.member_proof();
-        let own = own.as_deref();
+        let own_proof = self.member_proof();
+        let own_proof = own_proof.as_deref();
         proofs
             .iter()
-            .find(|proof| Some(**proof) > own)
+            .find(|proof| Some(**proof) > own_proof)
             .or(proofs.first())
-            .filter(|proof| Some(**proof) != own)
+            .filter(|proof| Some(**proof) != own_proof)
             .map(|proof| (*proof).to_owned())
     }
 

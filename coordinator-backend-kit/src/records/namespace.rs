@@ -33,11 +33,27 @@ pub(super) struct Namespace {
     /// The highest `max_ttl` that this process has read from the store.
     seen_max_ttl: Mutex<Option<Duration>>,
     /// [`Identity::began`] from the most recently read identity.
-    pub(super) known: Mutex<u64>,
+    pub(super) last_id: Mutex<u64>,
     /// The number of identity and clock reads started. `last_reading` holds the latest result.
     readings: AtomicU64,
-    last_reading: Mutex<(u64, (Identity, Timestamp))>,
+    last_reading: Mutex<Reading>,
     reader: PerRuntime<tokio::sync::Mutex<()>>,
+}
+
+/// One read of the identity and the clock, which concurrent requests share.
+#[derive(Clone, Copy, Default)]
+struct Reading {
+    /// Reads are numbered from 1, in the order in which they started.
+    number: u64,
+    identity: Identity,
+    now: Timestamp,
+}
+
+/// What to do if the store has no identity, and shows no sign of earlier use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfEmpty {
+    Quarantine,
+    Trust,
 }
 
 /// An identity, and what is needed to update its record.
@@ -62,7 +78,7 @@ impl Namespace {
             is_read_only: false,
             min_quarantine: if is_inspector { Duration::ZERO } else { max_ttl },
             seen_max_ttl: Mutex::default(),
-            known: Mutex::default(),
+            last_id: Mutex::default(),
             readings: AtomicU64::new(0),
             last_reading: Mutex::default(),
             reader: PerRuntime::default(),
@@ -74,50 +90,51 @@ impl Namespace {
     pub(super) async fn identity_and_time(&self) -> Result<(Identity, Timestamp), StoreError> {
         let begun_before = self.readings.load(Ordering::SeqCst);
         let turn = self.reader.current().lock_owned().await;
-        let (number, last) = *self.last_reading.lock();
-        if number > begun_before {
-            return Ok(last);
+        let last_reading = *self.last_reading.lock();
+        if last_reading.number > begun_before {
+            return Ok((last_reading.identity, last_reading.now));
         }
+
         let number = self.readings.fetch_add(1, Ordering::SeqCst) + 1;
-        let mut reading = std::pin::pin!(async {
-            let (identity, now) = tokio::try_join!(self.identity(false), self.now())?;
-            let reading = if identity.is_quarantine_too_long(now) && !self.is_read_only {
+        let mut read = std::pin::pin!(async {
+            let (identity, now) = tokio::try_join!(self.identity(IfEmpty::Quarantine), self.now())?;
+            let (identity, now) = if identity.is_quarantine_too_long(now) && !self.is_read_only {
                 self.shorten_quarantine().await?
             } else {
                 (identity, now)
             };
-            let mut last = self.last_reading.lock();
-            let (last_number, _) = *last;
-            if number > last_number {
-                *last = (number, reading);
+            let mut last_reading = self.last_reading.lock();
+            if number > last_reading.number {
+                *last_reading = Reading { number, identity, now };
             }
-            Ok(reading)
+            Ok((identity, now))
         });
-        if let Ok(reading) = tokio::time::timeout(SHARED_READ_TIMEOUT, &mut reading).await {
-            return reading;
+        if let Ok(outcome) = tokio::time::timeout(SHARED_READ_TIMEOUT, &mut read).await {
+            return outcome;
         }
         // One call on a dead connection must not hold up all other requests.
         drop(turn);
-        reading.await
+        read.await
     }
 
     /// Reads the identity, creating it if necessary.
-    pub(super) async fn identity(&self, trust_empty: bool) -> Result<Identity, StoreError> {
-        Ok(self.load_identity(trust_empty).await?.identity)
+    pub(super) async fn identity(&self, if_empty: IfEmpty) -> Result<Identity, StoreError> {
+        Ok(self.load_identity(if_empty).await?.identity)
     }
 
     /// Like `identity`, but also returns the serialized form and its revision.
     pub(super) async fn load_identity(
         &self,
-        trust_empty: bool,
+        if_empty: IfEmpty,
     ) -> Result<StoredIdentity, StoreError> {
         if self.is_read_only {
             return self.peek_identity().await;
         }
         loop {
-            let (known, seen_max_ttl) = (*self.known.lock(), *self.seen_max_ttl.lock());
+            // One statement holds both locks, so the values are from the same instant.
+            let (last_id, seen_max_ttl) = (*self.last_id.lock(), *self.seen_max_ttl.lock());
             let Some(record) = self.load(IDENTITY_RECORD).await? else {
-                self.initialize(trust_empty).await?;
+                self.initialize(if_empty).await?;
                 continue;
             };
             let mut value = serde_json::from_slice(&record.value).unwrap_or_default();
@@ -128,7 +145,7 @@ impl Namespace {
                 && max_ttl > identity.max_ttl
             {
                 // The store lost the higher value, and leases that long may be in use (I4).
-                if identity.began != known && identity.quarantine_length >= max_ttl {
+                if identity.began != last_id && identity.quarantine_length >= max_ttl {
                     identity.set_max_ttl(&mut value, max_ttl);
                 } else {
                     value = self.successor(identity, QuarantineCause::WritesLost).await?;
@@ -142,13 +159,13 @@ impl Namespace {
                 continue;
             }
 
-            let is_new = *self.known.lock() != identity.began;
+            let is_new = *self.last_id.lock() != identity.began;
             if is_new && self.load(USED_RECORD).await?.is_none() {
                 self.swap(USED_RECORD, None, "true".into()).await?;
             }
-            *self.known.lock() = identity.began;
-            let mut seen = self.seen_max_ttl.lock();
-            *seen = seen.max(Some(identity.max_ttl));
+            *self.last_id.lock() = identity.began;
+            let mut highest_max_ttl = self.seen_max_ttl.lock();
+            *highest_max_ttl = highest_max_ttl.max(Some(identity.max_ttl));
             return Ok(StoredIdentity { identity, value, revision: record.revision });
         }
     }
@@ -160,27 +177,27 @@ impl Namespace {
             let value = serde_json::from_slice(&record.value).unwrap_or_default();
             (value, record.revision)
         } else {
-            let mut value = self.first_identity(true).await?;
+            let mut value = self.first_identity(IfEmpty::Trust).await?;
             Identity::set_provisional(&mut value);
             (value, 0)
         };
         let identity = Identity::decode(&value)?;
-        *self.known.lock() = identity.began;
+        *self.last_id.lock() = identity.began;
         *self.seen_max_ttl.lock() = Some(identity.max_ttl);
         Ok(StoredIdentity { identity, value, revision })
     }
 
     /// Creates the identity, unless another process does so first.
-    async fn initialize(&self, trust_empty: bool) -> Result<(), StoreError> {
-        let value = self.first_identity(trust_empty).await?;
+    async fn initialize(&self, if_empty: IfEmpty) -> Result<(), StoreError> {
+        let value = self.first_identity(if_empty).await?;
         self.swap_identity(None, &value).await.map(drop)
     }
 
     /// Returns a serialized identity for a store that has none.
-    async fn first_identity(&self, trust_empty: bool) -> Result<Value, StoreError> {
+    async fn first_identity(&self, if_empty: IfEmpty) -> Result<Value, StoreError> {
         let cause = match self.load(USED_RECORD).await? {
             Some(_) => Some(QuarantineCause::WritesLost),
-            None => (!trust_empty).then_some(QuarantineCause::Empty),
+            None => (if_empty == IfEmpty::Quarantine).then_some(QuarantineCause::Empty),
         };
         let mut max_ttl = *self.seen_max_ttl.lock();
         if max_ttl.is_none() {
@@ -219,8 +236,8 @@ impl Namespace {
             let length = max_ttl.max(self.min_quarantine).max(left.unwrap_or_default());
             Identity::start_quarantine(&mut value, now, length, cause);
         }
-        if let Some(now) = self.calendar_millis().await? {
-            Identity::set_intact_since(&mut value, now);
+        if let Some(unix_millis) = self.calendar_millis().await? {
+            Identity::set_intact_since(&mut value, unix_millis);
         }
         Ok(value)
     }
@@ -237,7 +254,7 @@ impl Namespace {
     async fn shorten_quarantine(&self) -> Result<(Identity, Timestamp), StoreError> {
         loop {
             let StoredIdentity { identity, mut value, revision } =
-                self.load_identity(false).await?;
+                self.load_identity(IfEmpty::Quarantine).await?;
             // Read the clock after the identity, so that the new quarantine begins after the data
             // loss.
             let now = self.now().await?;
@@ -264,12 +281,15 @@ impl Namespace {
     ) -> Result<bool, StoreError> {
         loop {
             let StoredIdentity { identity, mut value, revision } =
-                self.load_identity(false).await?;
+                self.load_identity(IfEmpty::Quarantine).await?;
             if identity.began != expected.began {
                 return Ok(false);
             }
+            if identity.high_water >= token {
+                return Ok(true);
+            }
             Identity::set_high_water(&mut value, token);
-            if identity.high_water >= token || self.swap_identity(Some(revision), &value).await? {
+            if self.swap_identity(Some(revision), &value).await? {
                 return Ok(true);
             }
         }
@@ -279,7 +299,7 @@ impl Namespace {
     pub(super) async fn store_time(&self) -> Result<Option<StoreTime>, StoreError> {
         loop {
             let StoredIdentity { identity, mut value, revision } =
-                self.load_identity(false).await?;
+                self.load_identity(IfEmpty::Quarantine).await?;
             let Some(now) = self.calendar_millis().await? else {
                 return Ok(None);
             };

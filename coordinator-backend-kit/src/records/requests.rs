@@ -125,12 +125,12 @@ impl Tables {
     /// Waits until `claim` could acquire its lease.
     async fn until_available(&self, claim: &Claim) -> StoreResult<()> {
         loop {
-            let tried = self.on_lease(claim, |lease, claim, attempt, liveness| {
+            let dry_run = self.on_lease(claim, |lease, claim, attempt, liveness| {
                 let mut lease = lease.clone();
                 let response = acquire(&mut lease, claim, attempt, liveness);
                 (response, liveness.holder_proof(&lease, attempt.context.now), attempt.revision)
             });
-            let (response, proof, revision) = self.admitted(tried).await?;
+            let (response, proof, revision) = self.admitted(dry_run).await?;
             let (free_in, proof) = match response {
                 Ok(Acquisition::HeldBy(holder)) => (holder.free_in, proof),
                 Err(Refusal::Quarantined(left)) => (Some(left), None),
@@ -175,7 +175,8 @@ impl Tables {
             .apply(&key, move |members, attempt| {
                 let before = members.versions();
                 liveness.end_dead_members(members, attempt.context);
-                (decide(members, attempt), members.versions() != before)
+                let response = decide(members, attempt);
+                (response, members.versions() != before)
             })
             .await?;
         if has_changed {
@@ -245,7 +246,8 @@ impl LeaseRequests for Tables {
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> StoreResult<Renewal> {
-        Ok(self.renew_with_identity(claim, token).await?.0)
+        let (renewal, _) = self.renew_with_identity(claim, token).await?;
+        Ok(renewal)
     }
 
     /// The identity is the same before the load and after the swap, or the request fails (I9).
@@ -260,7 +262,9 @@ impl LeaseRequests for Tables {
                 let mut identity = None;
                 if renewal == Renewal::Renewed {
                     liveness.share_lease(lease, attempt.context.now);
-                    identity = attempt.context.quarantine.map(|_| attempt.identity.id());
+                    if attempt.context.quarantine.is_some() {
+                        identity = Some(attempt.identity.id());
+                    }
                 }
                 Ok::<_, Refusal>((renewal, identity))
             })
@@ -303,7 +307,7 @@ impl LeaseRequests for Tables {
             .apply(&key, move |lease, attempt| {
                 let now = attempt.context.now;
                 let holder = liveness.live_holder(lease, now);
-                let proof = holder.as_ref().and(liveness.holder_proof(lease, now));
+                let proof = if holder.is_some() { liveness.holder_proof(lease, now) } else { None };
                 (holder, proof, attempt.revision)
             })
             .await?;
@@ -357,10 +361,10 @@ impl MemberRequests for Tables {
                 // Versions must not repeat even if the entire group record was lost.
                 members.inherit(attempt.identity);
                 members.limit_departed(MAX_DEPARTED, attempt.context.now);
-                let last = members.last_incarnation(&request.id);
+                let last_incarnation = members.last_incarnation(&request.id);
                 let joined = members.join(&request, &attempt.identity.id(), attempt.context);
                 if let Ok(Joined::Member { incarnation, .. }) = joined {
-                    if Some(incarnation) > last {
+                    if Some(incarnation) > last_incarnation {
                         members.set_proof(&request.id, incarnation, liveness.member_proof());
                     } else {
                         liveness.share_membership(members, &request.id, incarnation);
@@ -475,17 +479,18 @@ impl AssignmentRequests for Tables {
             let assignment =
                 self.assignments.apply(&key, |assignment, _| assignment.clone()).await?;
             let request = swap.clone();
-            let tried = self
+            let (trial, updated_members) = self
                 .on_group(&swap.group, move |members, attempt| {
                     let swapped = assignment.clone().swap(&request, members, attempt.context);
                     (swapped, members.clone())
                 })
                 .await?;
-            members = match tried {
-                (Ok(Swapped::Stored(_)), members) => members,
-                (refused, _) => return Ok(refused?),
-            };
+            if !matches!(trial, Ok(Swapped::Stored(_))) {
+                return Ok(trial?);
+            }
+            members = updated_members;
         }
+
         let request = swap.clone();
         let (swapped, context) = self
             .assignments
@@ -551,7 +556,9 @@ impl CheckpointRequests for Tables {
     ) -> StoreResult<Option<BTreeMap<ShardId, StoredCheckpoint>>> {
         let parent = [group.as_str(), keyspace.as_str()];
         self.checkpoints
-            .list(&parent, "", |shard, checkpoint, _| shard.parse().ok().zip(checkpoint.stored()))
+            .list(&parent, "", |shard, checkpoint, _| {
+                Some((shard.parse().ok()?, checkpoint.stored()?))
+            })
             .await
             .map(Some)
     }

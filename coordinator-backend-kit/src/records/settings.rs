@@ -3,12 +3,13 @@
 use coordinator_core::{QuarantineCause, QuarantineStatus, StoreChange, StoreStatus};
 
 use super::identity::Identity;
-use super::namespace::{Namespace, StoredIdentity};
+use super::namespace::{IfEmpty, Namespace, StoredIdentity};
 use crate::max_ttl::check_raise;
 use crate::store_error::{StoreError, needs_no_promise};
 
 pub(super) async fn status(namespace: &Namespace) -> Result<StoreStatus, StoreError> {
-    let StoredIdentity { identity, value, .. } = namespace.load_identity(false).await?;
+    let StoredIdentity { identity, value, .. } =
+        namespace.load_identity(IfEmpty::Quarantine).await?;
     let now = namespace.now().await?;
     // If the clock was set back, the next request shortens the quarantine (R3).
     let left = identity.quarantine(now).map(|left| left.min(identity.quarantine_length));
@@ -24,7 +25,7 @@ pub(super) async fn change(
 ) -> Result<Option<()>, StoreError> {
     loop {
         let StoredIdentity { identity, mut value, revision } =
-            namespace.load_identity(false).await?;
+            namespace.load_identity(IfEmpty::Quarantine).await?;
         match change {
             StoreChange::RaiseMaxTtl(wanted) => {
                 check_raise(wanted, identity.max_ttl, namespace.configured_max_ttl)?;
@@ -39,7 +40,7 @@ pub(super) async fn change(
         }
         if namespace.swap_identity(Some(revision), &value).await? {
             // If this fails, the next request picks up the change.
-            namespace.identity(false).await.ok();
+            namespace.identity(IfEmpty::Quarantine).await.ok();
             return Ok(Some(()));
         }
     }

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::identity::{Identity, damaged};
-use super::namespace::{Namespace, with_timeout};
+use super::namespace::{IfEmpty, Namespace, with_timeout};
 use super::store::Record;
 use super::stored_record::{Kind, decode, encode, key_segment};
 use super::timestamp::{STEP_TOLERANCE, Timestamp};
@@ -101,12 +101,15 @@ impl<R: Kind> Table<R> {
             return Ok(None);
         };
         let name = Self::name(key);
-        let found = self
-            .apply(key, move |record, attempt| attempt.revision.filter(|_| matches(record)))
+        let matching_revision = self
+            .apply(key, move |record, attempt| {
+                let revision = attempt.revision?;
+                matches(record).then_some(revision)
+            })
             .await?;
-        if let Some(revision) = found {
-            let removed = cleanup.remove(vec![(name.clone(), revision)]);
-            with_timeout(async { removed.await.map_err(StoreError::from_write) }).await?;
+        if let Some(revision) = matching_revision {
+            let removal = cleanup.remove(vec![(name.clone(), revision)]);
+            with_timeout(async { removal.await.map_err(StoreError::from_write) }).await?;
         }
         Ok(Some(with_timeout(self.namespace.load(&name)).await?.is_none()))
     }
@@ -120,12 +123,17 @@ impl<R: Kind> Table<R> {
         pick: impl Fn(&str, R, Moment) -> Option<T>,
     ) -> Result<C, StoreError> {
         let namespace = &self.namespace;
-        let mut start = Self::name(&[parent, &[""]].concat());
-        start.extend(safe_name(prefix).chars().take(KEPT_BYTES));
+        let mut name_prefix = Self::name(&[parent, &[""]].concat());
+        name_prefix.extend(safe_name(prefix).chars().take(KEPT_BYTES));
         let (found, identity, now) = with_timeout(async {
-            tokio::try_join!(self.find(&start), namespace.identity(false), namespace.now())
+            tokio::try_join!(
+                self.find(&name_prefix),
+                namespace.identity(IfEmpty::Quarantine),
+                namespace.now()
+            )
         })
         .await?;
+
         let mut picked = Vec::new();
         for (name, mut stored) in found {
             if stored.is_none() {
@@ -134,8 +142,9 @@ impl<R: Kind> Table<R> {
             if let Some(stored) = stored {
                 let (key, record) =
                     decode(&stored.value, identity, now).ok_or_else(|| damaged(&name))?;
-                let part = key[parent.len()].as_str().filter(|part| part.starts_with(prefix));
-                picked.extend(part.and_then(|part| pick(part, record, now.wall)));
+                let segment =
+                    key[parent.len()].as_str().filter(|segment| segment.starts_with(prefix));
+                picked.extend(segment.and_then(|segment| pick(segment, record, now.wall)));
             }
         }
         Ok(picked.into_iter().collect())
@@ -144,11 +153,11 @@ impl<R: Kind> Table<R> {
     /// Returns the second segment of every key whose first is `parent`.
     pub(super) async fn children(&self, parent: &str) -> Result<BTreeSet<String>, StoreError> {
         let namespace = &self.namespace;
-        let start = Self::name(&[parent, ""]);
-        let names = namespace.store.names(&start).await.map_err(StoreError::from_read)?;
+        let name_prefix = Self::name(&[parent, ""]);
+        let names = namespace.store.names(&name_prefix).await.map_err(StoreError::from_read)?;
         let mut children = BTreeSet::new();
         for name in names {
-            let Some(rest) = name.strip_prefix(&start) else {
+            let Some(rest) = name.strip_prefix(&name_prefix) else {
                 continue;
             };
             if let Some(child) = rest.split('.').next().and_then(original_text) {
@@ -201,7 +210,7 @@ impl<R: Kind> Table<R> {
             queues: own_queues,
             name,
             key: key.into(),
-            is_listed: true,
+            owns_queue: true,
         };
         // Spawn a task so that canceling one caller doesn't fail the rest of the batch.
         tokio::spawn(writer.run());
@@ -220,7 +229,8 @@ struct Writer<R> {
     queues: Arc<Queues<R>>,
     name: String,
     key: Value,
-    is_listed: bool,
+    /// Whether the entry for `name` in `queues` still belongs to this writer.
+    owns_queue: bool,
 }
 
 impl<R: Kind> Writer<R> {
@@ -251,9 +261,10 @@ impl<R: Kind> Writer<R> {
         batch.retain(|request| !request.done.is_closed());
         if batch.is_empty() {
             queues.remove(&self.name);
-            self.is_listed = false;
+            self.owns_queue = false;
+            return None;
         }
-        self.is_listed.then_some(batch)
+        Some(batch)
     }
 
     async fn commit(&self, batch: &mut [Decide<R>]) -> Result<(), StoreError> {
@@ -267,9 +278,11 @@ impl<R: Kind> Writer<R> {
             for decide in &mut *batch {
                 decide(&mut record, attempt);
             }
-            if record == before && (!was_shortened || namespace.is_read_only) {
+            let needs_repair = was_shortened && !namespace.is_read_only;
+            if record == before && !needs_repair {
                 return Ok(());
             }
+
             let value = encode(&self.key, &record, attempt.identity, attempt.timestamp);
             if namespace.swap(&self.name, attempt.revision, value).await? {
                 let high_water = self.confirm(attempt.identity).await?.high_water;
@@ -281,12 +294,13 @@ impl<R: Kind> Writer<R> {
                 }
                 return Ok(());
             }
+
             // A conflict means another writer made progress. Add jitter so that no writer starves.
             conflicts += 1;
             if conflicts > 1 {
                 // Attempts take longer under contention, so scale the delay accordingly.
-                let by_load = (began.elapsed() * conflicts.min(8)).min(Duration::from_secs(1));
-                sleep_up_to(by_load.max(Duration::from_millis(1 << conflicts.min(7)))).await;
+                let scaled_delay = (began.elapsed() * conflicts.min(8)).min(Duration::from_secs(1));
+                sleep_up_to(scaled_delay.max(Duration::from_millis(1 << conflicts.min(7)))).await;
             }
         }
     }
@@ -312,13 +326,13 @@ impl<R: Kind> Writer<R> {
     async fn load(&self) -> Result<(R, Attempt), StoreError> {
         let namespace = &self.table.namespace;
         loop {
-            let known = *namespace.known.lock();
+            let id_before = *namespace.last_id.lock();
             let stored = namespace.load(&self.name).await?;
             // Read the clock after the record, so time never goes backward between writes. If the
             // store identity is the same before and after the load, the record was read under that
             // identity.
             let (identity, now) = namespace.identity_and_time().await?;
-            if identity.began == known {
+            if identity.began == id_before {
                 let revision = stored.as_ref().map(|stored| stored.revision);
                 let record = match stored {
                     Some(stored) => self.decode(&stored.value, identity, now),
@@ -351,7 +365,7 @@ impl<R: Kind> Writer<R> {
 impl<R> Drop for Writer<R> {
     /// Fails the queued requests if the runtime shuts down. The next request starts a new writer.
     fn drop(&mut self) {
-        if self.is_listed {
+        if self.owns_queue {
             self.queues.lock().remove(&self.name);
         }
     }

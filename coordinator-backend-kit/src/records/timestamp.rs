@@ -27,9 +27,11 @@ impl Timestamp {
     /// current wall clock if the two timestamps don't share a monotonic clock, for example after a
     /// reboot.
     pub(super) fn wall_at(self, now: Self) -> Moment {
-        match self.uptime.zip(now.uptime) {
-            Some((then, now)) if then.boot == now.boot => self.wall + now.elapsed - then.elapsed,
-            Some(_) | None => now.wall,
+        match (self.uptime, now.uptime) {
+            (Some(earlier), Some(current)) if earlier.boot == current.boot => {
+                self.wall + current.elapsed - earlier.elapsed
+            }
+            _ => now.wall,
         }
     }
 

@@ -13,11 +13,14 @@ const NO_PROVIDER: &str = "no rustls crypto provider is installed; call \
 
 /// Returns the provider that this crate's features select.
 pub fn crypto_provider() -> Result<Arc<CryptoProvider>, &'static str> {
-    let installed = CryptoProvider::get_default().filter(|_| cfg!(feature = "installed-provider"));
+    if cfg!(feature = "installed-provider")
+        && let Some(installed) = CryptoProvider::get_default()
+    {
+        return Ok(installed.clone());
+    }
     #[cfg(feature = "ring")]
-    let builtin = Some(super::builtin::provider);
+    let builtin = Some(super::builtin::provider());
     #[cfg(not(feature = "ring"))]
-    let builtin: Option<fn() -> CryptoProvider> = None;
-    let builtin = || builtin.map(|provider| Arc::new(provider()));
-    installed.cloned().or_else(builtin).ok_or(NO_PROVIDER)
+    let builtin: Option<CryptoProvider> = None;
+    builtin.map(Arc::new).ok_or(NO_PROVIDER)
 }

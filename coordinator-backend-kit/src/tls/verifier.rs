@@ -88,7 +88,7 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let mut verified = self.mode.max(TlsMode::Require);
+        let mut protection = self.mode.max(TlsMode::Require);
         let pinned = self
             .pinned
             .iter()
@@ -106,13 +106,14 @@ impl ServerCertVerifier for Verifier {
                 self.algorithms.all,
             )?;
         }
+
         if self.mode == TlsMode::VerifyFull {
             match pinned.filter(|pinned| !pinned.has_alternative_names()) {
-                Some(pinned) => verified = self.check_common_name(&pinned, &name.to_str())?,
+                Some(pinned) => protection = self.check_common_name(&pinned, &name.to_str())?,
                 None => verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?,
             }
         }
-        record_protection(verified, &self.sources);
+        record_protection(protection, &self.sources);
         Ok(ServerCertVerified::assertion())
     }
 

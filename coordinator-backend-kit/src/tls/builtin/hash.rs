@@ -17,7 +17,7 @@ pub(super) static SHA384: Algorithm =
 
 impl Hash for Algorithm {
     fn start(&self) -> Box<dyn Context> {
-        Box::new(Running(digest::Context::new(self.hmac.digest_algorithm())))
+        Box::new(HashContext(digest::Context::new(self.hmac.digest_algorithm())))
     }
 
     fn hash(&self, data: &[u8]) -> Output {
@@ -34,9 +34,9 @@ impl Hash for Algorithm {
 }
 
 #[derive(Clone)]
-struct Running(digest::Context);
+struct HashContext(digest::Context);
 
-impl Context for Running {
+impl Context for HashContext {
     fn fork_finish(&self) -> Output {
         self.fork().finish()
     }

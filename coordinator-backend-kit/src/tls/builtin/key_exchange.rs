@@ -6,12 +6,15 @@ use rustls::crypto::{ActiveKeyExchange, GetRandomFailed, SharedSecret, Supported
 use rustls::{Error, NamedGroup, PeerMisbehaved};
 
 #[derive(Debug)]
-struct Group(NamedGroup, &'static agreement::Algorithm);
+struct Group {
+    name: NamedGroup,
+    algorithm: &'static agreement::Algorithm,
+}
 
 static GROUPS: [Group; 3] = [
-    Group(NamedGroup::X25519, &agreement::X25519),
-    Group(NamedGroup::secp256r1, &agreement::ECDH_P256),
-    Group(NamedGroup::secp384r1, &agreement::ECDH_P384),
+    Group { name: NamedGroup::X25519, algorithm: &agreement::X25519 },
+    Group { name: NamedGroup::secp256r1, algorithm: &agreement::ECDH_P256 },
+    Group { name: NamedGroup::secp384r1, algorithm: &agreement::ECDH_P384 },
 ];
 
 pub(super) fn groups() -> Vec<&'static dyn SupportedKxGroup> {
@@ -20,17 +23,17 @@ pub(super) fn groups() -> Vec<&'static dyn SupportedKxGroup> {
 
 impl SupportedKxGroup for Group {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
-        let private =
-            EphemeralPrivateKey::generate(self.1, &SystemRandom::new()).or(Err(GetRandomFailed))?;
+        let private = EphemeralPrivateKey::generate(self.algorithm, &SystemRandom::new())
+            .or(Err(GetRandomFailed))?;
         Ok(Box::new(Exchange {
-            group: self.0,
+            group: self.name,
             public: private.compute_public_key().or(Err(GetRandomFailed))?,
             private,
         }))
     }
 
     fn name(&self) -> NamedGroup {
-        self.0
+        self.name
     }
 }
 

@@ -102,7 +102,8 @@ impl Pair {
         let random = SystemRandom::new();
         match self {
             Self::Rsa(pair) => {
-                let (_, padding) = RSA_SCHEMES.iter().find(|(known, _)| *known == scheme)?;
+                let (_, padding) =
+                    RSA_SCHEMES.iter().find(|(candidate, _)| *candidate == scheme)?;
                 let mut signature = vec![0; pair.public().modulus_len()];
                 pair.sign(*padding, &random, message, &mut signature).ok()?;
                 Some(signature)
@@ -124,7 +125,7 @@ impl SigningKey for Key {
             Pair::Ed25519(_) => vec![Scheme::ED25519],
         };
         let scheme = supported.into_iter().find(|scheme| offered.contains(scheme))?;
-        Some(Box::new(KeyWithScheme(self.0.clone(), scheme)))
+        Some(Box::new(KeyWithScheme { pair: self.0.clone(), scheme }))
     }
 
     fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
@@ -149,17 +150,20 @@ impl SigningKey for Key {
 }
 
 #[derive(Debug)]
-struct KeyWithScheme(Arc<Pair>, Scheme);
+struct KeyWithScheme {
+    pair: Arc<Pair>,
+    scheme: Scheme,
+}
 
 impl Signer for KeyWithScheme {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        self.0
-            .sign(self.1, message)
+        self.pair
+            .sign(self.scheme, message)
             .ok_or_else(|| Error::General("cannot sign with the private key".to_owned()))
     }
 
     fn scheme(&self) -> Scheme {
-        self.1
+        self.scheme
     }
 }
 
