@@ -24,8 +24,8 @@ impl Id {
             hash.update((part.len() as u64).to_be_bytes());
             hash.update(part);
         }
-        let hash = hash.finalize();
-        Self(std::array::from_fn(|index| hash[index]))
+        let digest = hash.finalize();
+        Self(std::array::from_fn(|index| digest[index]))
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> StoreResult<Self> {
@@ -106,11 +106,15 @@ impl Address {
         let (keyspace, shard) = rest.strip_prefix("shard/")?.rsplit_once('/')?;
         let group = Group::new(percent_decoded(group)?);
         let checkpoint = Self::checkpoint(&group, &keyspace.into(), Some(shard.parse().ok()?));
-        let planned = match keyspace.strip_prefix("$item/").and_then(|rest| rest.split_once('/')) {
-            Some((set, _)) => percent_decoded(set)?,
-            None => keyspace.to_owned(),
-        };
-        Some(ShardAddresses { assignment: Self::assignment(&group, &planned.into()), checkpoint })
+        let assignment_keyspace =
+            match keyspace.strip_prefix("$item/").and_then(|rest| rest.split_once('/')) {
+                Some((set, _)) => percent_decoded(set)?,
+                None => keyspace.to_owned(),
+            };
+        Some(ShardAddresses {
+            assignment: Self::assignment(&group, &assignment_keyspace.into()),
+            checkpoint,
+        })
     }
 }
 

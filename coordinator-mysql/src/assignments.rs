@@ -59,7 +59,8 @@ impl Assignments {
             let end = |member: &mut GroupRecord, view: View| {
                 member.end_if_due(id, incarnation, view.context)
             };
-            if !self.0.update(&Address::member(&swap.group, id), end).await?.0? {
+            let (has_ended, _) = self.0.update(&Address::member(&swap.group, id), end).await?;
+            if !has_ended? {
                 return Ok(vec![(id.clone(), incarnation)]);
             }
         }
@@ -87,7 +88,8 @@ impl AssignmentRequests for Assignments {
         token: FencingToken,
     ) -> StoreResult<PlannerFence> {
         let decide = |record: &mut AssignmentRecord, _| record.lead(token);
-        Ok(self.0.update(&Address::assignment(group, keyspace), decide).await?.0)
+        let (fence, _) = self.0.update(&Address::assignment(group, keyspace), decide).await?;
+        Ok(fence)
     }
 
     async fn swap(&self, swap: &Swap) -> StoreResult<Swapped> {
@@ -109,7 +111,8 @@ impl AssignmentRequests for Assignments {
                 return Ok(Swapped::NotEnded(live));
             }
         }
-        Ok(self.0.update(&address, decide).await?.0?)
+        let (swapped, _) = self.0.update(&address, decide).await?;
+        Ok(swapped?)
     }
 
     async fn changed(

@@ -72,7 +72,10 @@ impl<T: Send + 'static, R: Send + 'static> Batcher<T, R> {
     fn enqueue(&self, mut entry: Entry<T, R>) -> Option<mpsc::Receiver<Entry<T, R>>> {
         let mut latest = self.latest.lock();
         if let Some(batch) = &*latest {
-            entry = batch.try_send(entry).err()?.into_inner();
+            match batch.try_send(entry) {
+                Ok(()) => return None,
+                Err(error) => entry = error.into_inner(),
+            }
         }
         let (sender, batch) = mpsc::channel(MAX_BATCH);
         // A new channel is open and has room.

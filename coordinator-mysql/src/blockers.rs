@@ -28,7 +28,7 @@ const DENIAL_PAUSE: Duration = Duration::from_mins(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FenceRow {
     /// A lease's fence, while it holds this token.
-    Lease(Id, u64),
+    Lease { id: Id, token: u64 },
     /// A checkpoint, or any other record that a transaction has locked.
     Record(Id),
 }
@@ -46,13 +46,13 @@ impl Blockers {
 
     /// Reports that the current request found `row` locked, and returns the same error.
     pub(crate) fn report(&self, pool: &Arc<Pool>, row: FenceRow) -> Blocked {
-        let shared = pool.clone();
+        let lookup_pool = pool.clone();
         let denied_at = self.denied_at.clone();
         let lookup = async move {
             if denied_at.lock().is_some_and(|at| at.elapsed() < DENIAL_PAUSE) {
                 return Vec::new();
             }
-            describe_blockers(&shared, row).await.unwrap_or_else(|error| {
+            describe_blockers(&lookup_pool, row).await.unwrap_or_else(|error| {
                 debug!(%error, "cannot identify the transaction that holds a fence");
                 if Class::of(&error) == Some(Class::Privilege) {
                     *denied_at.lock() = Some(Instant::now());
@@ -63,7 +63,7 @@ impl Blockers {
 
         // A lease request times out after a third of its TTL, but other requests have longer.
         let delay = match row {
-            FenceRow::Lease(..) => Duration::from_millis(100),
+            FenceRow::Lease { .. } => Duration::from_millis(100),
             FenceRow::Record(_) => Duration::from_secs(1),
         };
         let (blocked, task) = self.rows.wait(row, delay, lookup);
@@ -81,16 +81,16 @@ impl Blockers {
 
 async fn describe_blockers(pool: &Arc<Pool>, row: FenceRow) -> StoreResult<Vec<BlockingSession>> {
     let (table, id) = match row {
-        FenceRow::Lease(id, _) => ("counter", id),
+        FenceRow::Lease { id, .. } => ("counter", id),
         FenceRow::Record(id) => ("record", id),
     };
     let tag = format!("blockers_{:016x}", rand::random::<u64>());
     let lock =
         format!("SELECT 1 AS {tag} FROM {{p}}_{table} WHERE id = {id} AND {{writable}} FOR UPDATE");
-    let waiter = pool.clone();
+    let waiter_pool = pool.clone();
     // This normally times out. In autocommit mode, it doesn't keep the lock if it succeeds.
     let wait = pool.spawner.spawn(async move {
-        drop(waiter.write_blocked(Statement::new(lock)).await);
+        drop(waiter_pool.write_blocked(Statement::new(lock)).await);
     });
 
     let select = blockers_of(&tag, pool.server().version.contains("MariaDB"));

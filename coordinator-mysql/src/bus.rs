@@ -26,11 +26,11 @@ pub(crate) struct Bus {
 impl Bus {
     pub(crate) fn new(records: Arc<Records>, janitor: Arc<Task>) -> Self {
         // A payload may share its statement with earlier frames of the batch.
-        let fits =
+        let server_limit =
             usize::try_from(records.pool.server().max_packet_bytes / 4).unwrap_or(usize::MAX);
         Self {
             records,
-            payload_limit: fits.min(MAX_PAYLOAD_BYTES),
+            payload_limit: server_limit.min(MAX_PAYLOAD_BYTES),
             feeds: Arc::default(),
             reader: Arc::default(),
             _janitor: janitor,
@@ -55,10 +55,10 @@ impl ClusterBus for Bus {
         for topic in topics {
             check_topic("subscribe to", topic)?;
         }
-        let first = topics.first().cloned().unwrap_or(Topic::new("*"));
+        let first_topic = topics.first().cloned().unwrap_or(Topic::new("*"));
         let head = messages::head(&self.records)
             .await
-            .map_err(|error| error.into_bus_error("subscribe to", &first))?;
+            .map_err(|error| error.into_bus_error("subscribe to", &first_topic))?;
         let shutdown = self.reader.keep_running(&self.records.pool.spawner, || {
             self.feeds.clone().run(self.records.clone())
         });

@@ -40,13 +40,15 @@ impl CheckpointRequests for Checkpoints {
     ) -> StoreResult<Load> {
         let address = Address::checkpoint(group, keyspace, Some(shard));
         let decide = |record: &mut CheckpointRecord, _| record.load(token);
-        Ok(self.0.update(&address, decide).await?.0)
+        let (load, _) = self.0.update(&address, decide).await?;
+        Ok(load)
     }
 
     async fn save(&self, new: &Checkpoint) -> StoreResult<Save> {
         let address = Address::checkpoint(&new.group, &new.keyspace, Some(new.shard));
         let decide = |record: &mut CheckpointRecord, _| record.save(new);
-        Ok(self.0.update(&address, decide).await?.0)
+        let (save, _) = self.0.update(&address, decide).await?;
+        Ok(save)
     }
 
     async fn list(
@@ -58,7 +60,7 @@ impl CheckpointRequests for Checkpoints {
         let records = self.0.list::<CheckpointRecord>(&prefix, "").await?.records;
         let checkpoints = records
             .iter()
-            .filter_map(|(shard, record)| shard.parse().ok().zip(record.stored()))
+            .filter_map(|(shard, record)| Some((shard.parse().ok()?, record.stored()?)))
             .collect();
         Ok(Some(checkpoints))
     }
@@ -74,12 +76,12 @@ impl CheckpointRequests for Checkpoints {
         let sql = "SELECT scope FROM {p}_record \
                    WHERE kind = ? AND scope > ? AND scope < ? AND body IS NOT NULL";
         let select = Statement::new(sql).bytes(prefix.kind).bytes(&prefix.scope).bytes(end);
-        let mut found = CheckpointKeyspaces::default();
+        let mut keyspaces = CheckpointKeyspaces::default();
         for row in self.0.pool.read(select).await? {
             let scope = row.text(0)?;
-            found.names.extend(scope.strip_prefix(&prefix.scope).map(Keyspace::from));
+            keyspaces.names.extend(scope.strip_prefix(&prefix.scope).map(Keyspace::from));
         }
-        Ok(Some(found))
+        Ok(Some(keyspaces))
     }
 
     async fn replace(
@@ -91,7 +93,8 @@ impl CheckpointRequests for Checkpoints {
     ) -> StoreResult<Option<bool>> {
         let address = Address::checkpoint(group, keyspace, Some(shard));
         let decide = |record: &mut CheckpointRecord, _| record.replace(new);
-        Ok(Some(self.0.update(&address, decide).await?.0))
+        let (is_replaced, _) = self.0.update(&address, decide).await?;
+        Ok(Some(is_replaced))
     }
 
     async fn delete(
@@ -110,9 +113,12 @@ impl CheckpointRequests for Checkpoints {
         if old.body.is_claimed_above(up_to) {
             return Ok(Some(false));
         }
+        if old.revision == 0 {
+            return Ok(Some(true));
+        }
         let sql = "DELETE FROM {p}_record WHERE id = ? AND revision = ? AND {writable}";
         let delete = Statement::new(sql).bytes(address.id).number(old.revision);
-        Ok(Some(old.revision == 0 || self.0.pool.write_slow(delete).await?))
+        Ok(Some(self.0.pool.write_slow(delete).await?))
     }
 
     async fn store_time(&self, _: &Group) -> StoreResult<Option<StoreTime>> {

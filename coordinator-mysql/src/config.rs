@@ -74,8 +74,8 @@ impl MySqlConfig {
     /// `ssl-ca` without `ssl-mode` implies `verify_identity`. `enable-cleartext-plugin=true` sends
     /// the password unhashed, as IAM authentication requires, and implies the same mode.
     pub fn from_url(url: &str) -> Result<Self, ConnectError> {
-        let bad = |reason: &str| ConnectError::BadUrl { reason: reason.to_owned() };
-        let rest = dialects::after_scheme(url).map_err(bad)?;
+        let bad_url = |reason: &str| ConnectError::BadUrl { reason: reason.to_owned() };
+        let rest = dialects::after_scheme(url).map_err(bad_url)?;
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         // An unescaped password could otherwise appear in errors as a port, database or parameter.
         let is_ambiguous = rest.contains('#')
@@ -85,7 +85,7 @@ impl MySqlConfig {
         let options = match base.parse::<MySqlConnectOptions>() {
             Ok(options) if !is_ambiguous => options,
             _ => {
-                return Err(bad(
+                return Err(bad_url(
                     "expected `mysql://user:password@host:port/database`, with special \
                      characters percent-encoded",
                 ));
@@ -93,7 +93,7 @@ impl MySqlConfig {
         };
 
         let mut config = Self::new(options);
-        config.apply(Query::parse(query)).map_err(|error| bad(&error.to_string()))?;
+        config.apply(Query::parse(query)).map_err(|error| bad_url(&error.to_string()))?;
         config.check()?;
         Ok(config)
     }
@@ -209,7 +209,7 @@ impl MySqlConfig {
     }
 
     pub(crate) fn check(&self) -> Result<(), ConnectError> {
-        let is_within = |given, min| (min..=Duration::from_hours(24)).contains(&given);
+        let is_within = |duration, min| (min..=Duration::from_hours(24)).contains(&duration);
         let reason = if self.database().is_empty() {
             "a database is required, as in `mysql://user@host/database`".to_owned()
         } else if !is_valid_prefix(&self.prefix) {
@@ -249,13 +249,14 @@ fn take_options(
     mut options: MySqlConnectOptions,
     query: &mut Query,
 ) -> UrlResult<MySqlConnectOptions> {
-    let least = dialects::take_least_mode(query)?;
+    let least_mode = dialects::take_least_mode(query)?;
     query.rename(dialects::ALIASES);
     let has_ca = query.has("ssl-ca");
     let mut implies_verification = has_ca;
     for parameter in query.take_all(&["enable-cleartext-plugin"])? {
-        implies_verification |= bool::parse(&parameter)?;
-        options = options.enable_cleartext_plugin(bool::parse(&parameter)?);
+        let allows_cleartext = bool::parse(&parameter)?;
+        implies_verification |= allows_cleartext;
+        options = options.enable_cleartext_plugin(allows_cleartext);
     }
     for parameter in
         query.take_all(&["socket", "user", "password", "ssl-ca", "ssl-cert", "ssl-key"])?
@@ -271,7 +272,7 @@ fn take_options(
     }
 
     let implied = implies_verification.then_some(TlsMode::VerifyFull);
-    let mode = match query.take("ssl-mode")?.or(implied).max(least) {
+    let mode = match query.take("ssl-mode")?.or(implied).max(least_mode) {
         Some(TlsMode::VerifyFull) => MySqlSslMode::VerifyIdentity,
         Some(TlsMode::VerifyCa) => MySqlSslMode::VerifyCa,
         _ if has_ca => return Err("this `ssl-mode` ignores `ssl-ca`; use `verify_identity`".into()),

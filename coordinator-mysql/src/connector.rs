@@ -56,11 +56,11 @@ pub(crate) struct Connector {
 
 impl Connector {
     pub(crate) fn new(config: MySqlConfig, closer: Closer) -> Self {
-        let file = config
+        let file_provider = config
             .password_file
             .clone()
             .map(|path| CredentialProvider::new(move || read_password(path.clone())));
-        let provider = config.credentials.clone().or(file);
+        let provider = config.credentials.clone().or(file_provider);
         Self {
             credentials: CredentialSource::new(provider, config.connect_timeout),
             config,
@@ -77,8 +77,8 @@ impl Connector {
         &self,
         attempts: impl Fn(Option<Credentials>) -> F,
     ) -> Result<Session, ConnectError> {
-        if let Some((error, at)) = &*self.unusable.lock()
-            && at.elapsed() < UNUSABLE_DELAY
+        if let Some((error, failed_at)) = &*self.unusable.lock()
+            && failed_at.elapsed() < UNUSABLE_DELAY
         {
             return Err(error.clone());
         }

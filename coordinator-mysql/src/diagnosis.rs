@@ -36,11 +36,11 @@ pub(crate) async fn diagnose(pool: &Arc<Pool>) -> StoreResult<Diagnosis> {
         None
     };
 
-    let pinned = Statement::new(format!(
+    let select_pin_age = Statement::new(format!(
         "SELECT GREATEST({{now}} - i.intact_since, 0) FROM {{p}}_identity i, {{p}}_record q \
          WHERE q.id = {QUARANTINE_ROW} AND q.generation = i.generation AND q.announced <> 0"
     ));
-    let contested = pool.read(pinned).await?.pop().map(|row| row.number(0));
+    let contested = pool.read(select_pin_age).await?.pop().map(|row| row.number(0));
     Ok(Diagnosis {
         relies_on_login_cache: relies_on_login_cache(pool).await,
         cluster,
@@ -51,7 +51,8 @@ pub(crate) async fn diagnose(pool: &Arc<Pool>) -> StoreResult<Diagnosis> {
 
 /// Returns whether the user has `caching_sha2_password`, and the connector can't fall back to TLS.
 pub(crate) async fn relies_on_login_cache(pool: &Arc<Pool>) -> bool {
-    let check = async {
+    // This yields `None` if the login can use TLS, or if a query fails.
+    let user_definition = async {
         let sql = "SHOW STATUS WHERE variable_name IN ('Ssl_version', 'Ssl_server_not_after')";
         let status = read_settings(pool, sql).await.ok()?;
         let has = |name| status.get(name).map(|value| !value.is_empty());
@@ -63,7 +64,11 @@ pub(crate) async fn relies_on_login_cache(pool: &Arc<Pool>) -> bool {
         let show = Statement::new("SHOW CREATE USER CURRENT_USER()");
         pool.read_one(show).await.ok()?.text(0).ok()
     };
+    if pool.server().version.contains("MariaDB") {
+        return false;
+    }
     // There is no `AS` if the password is empty.
-    !pool.server().version.contains("MariaDB")
-        && check.await.is_some_and(|user| user.contains("'caching_sha2_password' AS"))
+    user_definition
+        .await
+        .is_some_and(|definition| definition.contains("'caching_sha2_password' AS"))
 }

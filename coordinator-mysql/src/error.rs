@@ -4,6 +4,9 @@ use coordinator_backend_kit::{LoginRefused, StoreError};
 use coordinator_core::{ErrorKind, with_causes};
 use sqlx::mysql::MySqlDatabaseError;
 
+const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
+const ER_PLUGIN_IS_NOT_LOADED: u16 = 1524;
+
 pub(crate) type StoreResult<T> = Result<T, StoreError>;
 
 /// An error configuring or connecting a MySQL backend.
@@ -160,7 +163,7 @@ impl ServerError {
     }
 
     pub(crate) fn is_lock_timeout(&self) -> bool {
-        self.number == 1205
+        self.number == ER_LOCK_WAIT_TIMEOUT
     }
 
     pub(crate) fn class(&self) -> Class {
@@ -198,7 +201,7 @@ pub(crate) fn unusable_plugin(error: &sqlx::Error, user: &str) -> Option<String>
         "`caching_sha2_password` on MySQL or `mysql_native_password` on MariaDB";
     match (error, ServerError::of(error)) {
         // MySQL picks a random plugin for an unknown user, and 8.4 may pick one that isn't loaded.
-        (_, Some(error @ ServerError { number: 1524, .. })) => {
+        (_, Some(error @ ServerError { number: ER_PLUGIN_IS_NOT_LOADED, .. })) => {
             Some(format!("{error}; check that user `{user}` exists, and that it uses {SUPPORTED}"))
         }
         (sqlx::Error::Protocol(text), _) if text.contains("unknown authentication plugin") => {

@@ -24,10 +24,16 @@ pub(crate) struct Evidence(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Each row's revision, and when this process stops relying on it.
-    rows: BTreeMap<Id, (u64, Instant)>,
+    rows: BTreeMap<Id, RequiredRow>,
     /// The generation that was last checked or accepted.
     generation: u64,
+}
+
+#[derive(Clone)]
+struct RequiredRow {
+    revision: u64,
+    /// When this process stops relying on the row.
+    until: Instant,
 }
 
 /// The generation and revision at which a row was read or written.
@@ -52,9 +58,9 @@ impl Evidence {
                 "the store's identity changed during the request",
             ));
         }
-        let (latest, until) = state.rows.entry(id).or_insert((revision, Instant::now()));
-        *latest = (*latest).max(revision);
-        *until = (*until).max(Instant::now() + duration);
+        let row = state.rows.entry(id).or_insert(RequiredRow { revision, until: Instant::now() });
+        row.revision = row.revision.max(revision);
+        row.until = row.until.max(Instant::now() + duration);
         Ok(())
     }
 
@@ -65,7 +71,7 @@ impl Evidence {
     /// Returns whether this process relies on any row.
     pub(crate) fn is_in_use(&self) -> bool {
         let now = Instant::now();
-        self.0.lock().rows.values().any(|(_, until)| *until > now)
+        self.0.lock().rows.values().any(|row| row.until > now)
     }
 
     /// Forgets expired rows, and stops accepting rows from before `generation`.
@@ -73,7 +79,7 @@ impl Evidence {
         let mut state = self.0.lock();
         let now = Instant::now();
         state.generation = generation;
-        state.rows.retain(|_, (_, until)| *until > now);
+        state.rows.retain(|_, row| row.until > now);
     }
 
     /// Returns whether the store inherited every row from the generation `predecessor`.
@@ -90,7 +96,7 @@ impl Evidence {
             for row in pool.read(select).await? {
                 let id = Id::from_bytes(row.bytes(0)?)?;
                 let revision = row.number(1)?;
-                if rows.get(&id).is_some_and(|(seen, _)| *seen <= revision) {
+                if rows.get(&id).is_some_and(|required| required.revision <= revision) {
                     intact += 1;
                 }
             }

@@ -56,8 +56,8 @@ impl Feeds {
                 continue;
             }
             match catch_up(&records, &subscriptions).await {
-                Ok(last) => tokio::select! {
-                    _ = timeout(PROBE_INTERVAL, records.poller.changed(Watch::Messages, last)) => {}
+                Ok(last_id) => tokio::select! {
+                    _ = timeout(PROBE_INTERVAL, records.poller.changed(Watch::Messages, last_id)) => {}
                     () = self.added.notified() => {}
                 },
                 Err(error) => {
@@ -128,8 +128,8 @@ impl Subscription {
                 let wanted =
                     row.frames.iter().filter(|frame| self.topics.contains(frame.topic.name()));
                 self.queue.push(wanted.cloned().collect());
-                for bad in &row.malformed {
-                    self.queue.malformed(bad.clone());
+                for error in &row.malformed {
+                    self.queue.malformed(error.clone());
                 }
             }
         }

@@ -17,6 +17,9 @@ pub use self::error::FenceError;
 pub use self::statement::FenceStatement;
 use self::steps::fence;
 
+/// How much of a malformed position an error quotes.
+const MAX_QUOTED_CHARS: usize = 120;
+
 /// Prevents a transaction from committing after its lease has been taken over.
 ///
 /// This works at every isolation level, with any guard whose lease was granted by the same server.
@@ -171,7 +174,7 @@ pub trait SaveIn: ShardGuard {
             };
             text.as_str().parse::<P>().map(Some).map_err(|error| FenceError::Malformed {
                 key: key.clone(),
-                found: text.as_str().chars().take(120).collect(),
+                found: text.as_str().chars().take(MAX_QUOTED_CHARS).collect(),
                 source: error.into(),
             })
         }

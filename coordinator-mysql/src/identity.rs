@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::address::Id;
 use crate::error::{Class, ConnectError, StoreResult};
 use crate::evidence::{Evidence, RowVersion};
-use crate::inspection::{Found, INSPECT, Known, Loss};
+use crate::inspection::{INSPECT, Inspection, KnownState, Loss};
 use crate::pool::{Pool, Priority};
 use crate::rivalry::{RENEWAL_INTERVAL, Rivalry, renew_pin};
 use crate::statement::{Row, Statement, micros};
@@ -56,6 +56,9 @@ const MONITOR_INTERVAL: Duration = Duration::from_millis(400);
 /// A dump drops each table just before creating it, and would fail if we created it first.
 const REPAIR_DELAY: Duration = Duration::from_millis(250);
 
+/// How many times a read may find an outdated identity before it fails.
+const MAX_READ_ATTEMPTS: u32 = 4;
+
 /// The state of the store at the time of a read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct View {
@@ -77,7 +80,7 @@ impl View {
 
 pub(crate) struct Identity {
     pool: Arc<Pool>,
-    known: Mutex<Known>,
+    known: Mutex<KnownState>,
     /// Lets concurrent requests share one full check.
     checking: tokio::sync::Mutex<()>,
     evidence: Evidence,
@@ -104,12 +107,12 @@ impl Identity {
         Ok(identity)
     }
 
-    pub(crate) fn known(&self) -> Known {
+    pub(crate) fn known(&self) -> KnownState {
         *self.known.lock()
     }
 
     /// Runs a full check, and returns its result.
-    pub(crate) async fn refresh(&self) -> StoreResult<Known> {
+    pub(crate) async fn refresh(&self) -> StoreResult<KnownState> {
         self.check(Duration::ZERO).await?;
         Ok(self.known())
     }
@@ -126,7 +129,7 @@ impl Identity {
     }
 
     async fn read_current(&self, statement: Statement) -> StoreResult<(View, Vec<Row>)> {
-        for _ in 0..4 {
+        for _ in 0..MAX_READ_ATTEMPTS {
             let rows = match self.pool.read(statement.clone()).await {
                 Err(error) if Class::of(&error) == Some(Class::MissingTable) => Vec::new(),
                 rows => rows?,
@@ -151,7 +154,7 @@ impl Identity {
     /// Makes the next request replace this generation.
     pub(crate) fn report_loss(&self, generation: u64) {
         let mut known = self.known.lock();
-        known.lost = known.lost.max(generation);
+        known.lost_generation = known.lost_generation.max(generation);
     }
 
     /// Replaces the identity and starts a full quarantine. Returns `false` if another process has
@@ -159,8 +162,8 @@ impl Identity {
     pub(crate) async fn report_restore(&self) -> StoreResult<bool> {
         let known = self.known();
         match self.inspect(known).await? {
-            Some(found) if found.generation != 0 => {
-                self.replace(known, &found, Loss::Restore).await
+            Some(inspection) if inspection.generation != 0 => {
+                self.replace(known, &inspection, Loss::Restore).await
             }
             Some(_) | None => Ok(false),
         }
@@ -174,9 +177,12 @@ impl Identity {
         version: RowVersion,
         duration: Option<Duration>,
     ) -> StoreResult<()> {
-        let Some(duration) = duration.filter(|_| !self.pool.config().is_read_only) else {
-            self.evidence.remove(id);
-            return Ok(());
+        let duration = match duration {
+            Some(duration) if !self.pool.config().is_read_only => duration,
+            Some(_) | None => {
+                self.evidence.remove(id);
+                return Ok(());
+            }
         };
         if self.known().is_lossless {
             self.monitor.keep_running(&self.pool.spawner, || monitor(Arc::downgrade(self)));
@@ -198,15 +204,15 @@ impl Identity {
             is_read_only: self.pool.config().is_read_only,
         };
         let is_current = generation == known.generation
-            && generation != known.lost
+            && generation != known.lost_generation
             && row.time(4)?.as_duration() == known.max_ttl;
         Ok(is_current.then_some(view))
     }
 
     /// Runs a full check, unless one began within `max_age` before this call.
     async fn check(&self, max_age: Duration) -> StoreResult<()> {
-        let called = Instant::now();
-        let is_fresh = || self.known().checked.is_some_and(|at| at + max_age > called);
+        let called_at = Instant::now();
+        let is_fresh = || self.known().check_began.is_some_and(|began| began + max_age > called_at);
         if is_fresh() {
             return Ok(());
         }
@@ -222,51 +228,52 @@ impl Identity {
     async fn check_once(&self) -> StoreResult<bool> {
         let known = self.known();
         let began = Instant::now();
-        let found = match self.inspect(known).await? {
-            Some(found) if found.generation != 0 => found,
-            found => {
-                self.initialize(known, found).await?;
+        let inspection = match self.inspect(known).await? {
+            Some(inspection) if inspection.generation != 0 => inspection,
+            inspection => {
+                self.initialize(known, inspection).await?;
                 return Ok(false);
             }
         };
 
         let is_starting = known.store == 0;
         if is_starting && let Some(configured) = self.pool.config().max_ttl {
-            check_max_ttl(configured, found.max_ttl)?;
+            check_max_ttl(configured, inspection.max_ttl)?;
         }
-        let store = if is_starting { found.store } else { known.store };
+        let store = if is_starting { inspection.store } else { known.store };
         if self.pool.config().is_read_only {
-            self.accept(store, &read_only::preview(&self.pool, found).await?, began);
+            self.accept(store, &read_only::preview(&self.pool, inspection).await?, began);
             return Ok(true);
         }
 
-        self.pool.affinity.prefer(found.recorded.server);
-        if found.is_foreign()
-            && !self.rivalry.may_take_over(&self.pool, (known, &found), began).await?
+        self.pool.affinity.prefer(inspection.recorded.server);
+        if inspection.is_foreign()
+            && !self.rivalry.may_take_over(&self.pool, known, &inspection, began).await?
         {
             return Ok(false);
         }
 
-        if found.needs_confirmation(known) {
+        if inspection.needs_confirmation(known) {
             self.pool.retire();
             self.known.lock().has_reconnected = true;
-        } else if let Some(loss) = self.loss(known, &found).await? {
-            self.replace(known, &found, loss).await?;
-        } else if found.intact_since > found.now + STEP_TOLERANCE {
+        } else if let Some(loss) = self.loss(known, &inspection).await? {
+            self.replace(known, &inspection, loss).await?;
+        } else if inspection.intact_since > inspection.now + STEP_TOLERANCE {
             // The clock was set back (R3).
             let sql = "UPDATE {p}_identity SET quarantine_ends = LEAST(quarantine_ends, \
                 {now} + GREATEST(max_ttl, quarantine_ends - intact_since)), \
                 intact_since = LEAST(intact_since, {now}) WHERE {writable}";
             self.pool.write(Statement::new(sql)).await?;
-        } else if found.needs_extension(self.min_quarantine()) {
+        } else if inspection.needs_extension(self.min_quarantine()) {
             let sql = format!(
                 "UPDATE {{p}}_identity i SET {EXTEND} WHERE i.generation = ? AND {{writable}}"
             );
-            let update =
-                Statement::new(sql).number(micros(self.min_quarantine())).number(found.generation);
+            let update = Statement::new(sql)
+                .number(micros(self.min_quarantine()))
+                .number(inspection.generation);
             self.pool.write(update).await?;
-        } else if found.has_alias {
-            self.accept(store, &found, began);
+        } else if inspection.has_alias {
+            self.accept(store, &inspection, began);
             return Ok(true);
         } else {
             let sql = "INSERT IGNORE INTO {p}_alias SELECT ? FROM DUAL WHERE {writable}";
@@ -282,42 +289,44 @@ impl Identity {
         if config.is_inspector { Duration::ZERO } else { config.max_ttl.unwrap_or_default() }
     }
 
-    /// Like [`Found::loss`], but also looks for missing writes after a short quarantine (I10).
-    async fn loss(&self, known: Known, found: &Found) -> StoreResult<Option<Loss>> {
-        let loss = found.loss(known);
+    /// Like [`Inspection::loss`], but also looks for missing writes after a short quarantine (I10).
+    async fn loss(&self, known: KnownState, inspection: &Inspection) -> StoreResult<Option<Loss>> {
+        let loss = inspection.loss(known);
         if loss == Some(Loss::Rows)
-            || found.predecessor == 0
-            || found.generation == known.generation
+            || inspection.predecessor == 0
+            || inspection.generation == known.generation
         {
             return Ok(loss);
         }
-        self.evidence.advance(found.generation);
-        let is_intact = !self.evidence.is_in_use()
-            || (found.predecessor == known.generation
-                && self.evidence.is_intact(&self.pool, found.predecessor).await?);
+        self.evidence.advance(inspection.generation);
+        if !self.evidence.is_in_use() {
+            return Ok(loss);
+        }
+        let is_intact = inspection.predecessor == known.generation
+            && self.evidence.is_intact(&self.pool, inspection.predecessor).await?;
         Ok(if is_intact { loss } else { Some(Loss::Rows) })
     }
 
-    fn accept(&self, store: u64, found: &Found, checked: Instant) {
-        self.evidence.advance(found.generation);
-        let is_pinned = (found.pin != 0 || self.pool.affinity.is_balanced())
-            && !self.pool.config().is_read_only;
+    fn accept(&self, store: u64, inspection: &Inspection, check_began: Instant) {
+        self.evidence.advance(inspection.generation);
+        let needs_pin = inspection.pin != 0 || self.pool.affinity.is_balanced();
+        let is_pinned = needs_pin && !self.pool.config().is_read_only;
         let mut known = self.known.lock();
-        *known = Known {
+        *known = KnownState {
             store,
-            max_ttl: found.max_ttl,
-            generation: found.generation,
-            origin: found.actual,
-            checked: Some(checked),
-            checked_at: found.now,
-            lost: known.lost,
+            max_ttl: inspection.max_ttl,
+            generation: inspection.generation,
+            origin: inspection.actual,
+            check_began: Some(check_began),
+            check_server_time: inspection.now,
+            lost_generation: known.lost_generation,
             missing_since: None,
-            quarantine_ends: found.quarantine_ends,
-            cause: found.cause,
-            is_lossless: found.is_lossless,
-            doubtful_until: match found.predecessor {
+            quarantine_ends: inspection.quarantine_ends,
+            cause: inspection.cause,
+            is_lossless: inspection.is_lossless,
+            doubtful_until: match inspection.predecessor {
                 0 => Moment::ZERO,
-                _ => found.intact_since + found.max_ttl,
+                _ => inspection.intact_since + inspection.max_ttl,
             },
             is_pinned,
             has_reconnected: false,
@@ -329,7 +338,7 @@ impl Identity {
     }
 
     /// Returns `None` if a table is missing.
-    async fn inspect(&self, known: Known) -> StoreResult<Option<Found>> {
+    async fn inspect(&self, known: KnownState) -> StoreResult<Option<Inspection>> {
         let row = match self.pool.read_one(Statement::new(INSPECT).number(known.store)).await {
             Err(error) if Class::of(&error) == Some(Class::MissingTable) => {
                 // `CREATE TABLE` can't be made conditional, so check beforehand.
@@ -345,7 +354,7 @@ impl Identity {
                 "the tables were written by a newer version of Coordinator; upgrade to use them",
             ));
         }
-        Found::from_row(&row).map(Some)
+        Inspection::from_row(&row).map(Some)
     }
 
     fn require_writable(&self, writable: u64) -> StoreResult<()> {
@@ -358,7 +367,11 @@ impl Identity {
     }
 
     /// Creates the missing tables, or else the missing identity row.
-    async fn initialize(&self, known: Known, found: Option<Found>) -> StoreResult<()> {
+    async fn initialize(
+        &self,
+        known: KnownState,
+        inspection: Option<Inspection>,
+    ) -> StoreResult<()> {
         let config = self.pool.config();
         let is_starting = known.store == 0;
         if !is_starting && !config.is_read_only {
@@ -370,13 +383,13 @@ impl Identity {
                 return Ok(());
             }
         }
-        let needs_migrate = is_starting || found.is_none();
+        let needs_migrate = is_starting || inspection.is_none();
         if config.is_read_only || (needs_migrate && !config.migrate) {
             let prefix = config.prefix.clone();
             return Err(StoreError::unavailable(ConnectError::NotInitialized { prefix }));
         }
 
-        let Some(found) = found else {
+        let Some(inspection) = inspection else {
             // A running process without the `CREATE` privilege waits for the tables to return.
             return schema::create(&self.pool)
                 .await
@@ -389,31 +402,37 @@ impl Identity {
             (known.store, known.max_ttl)
         };
         let max_ttls = MaxTtls { to_store: max_ttl, configured: self.min_quarantine() };
-        let mut successor = Successor::new(&found, known, max_ttls, Loss::Emptied);
-        // I5
-        let is_trusted = is_starting && config.trust_empty_store && !found.was_used;
+        let mut successor = Successor::new(&inspection, known, max_ttls, Loss::Emptied);
+        // Only a store that shows no sign of earlier use can skip its quarantine (I5).
+        let is_trusted = is_starting && config.trust_empty_store && !inspection.was_used;
         if is_trusted {
             successor.quarantine = Duration::ZERO;
         }
-        if self.pool.write(successor.insert(store)).await? && !is_trusted {
+        let is_inserted = self.pool.write(successor.insert(store)).await?;
+        if is_inserted && !is_trusted {
             warn(Loss::Emptied, successor.quarantine);
         }
         Ok(())
     }
 
     /// Returns `false` if the identity row has changed.
-    async fn replace(&self, known: Known, found: &Found, loss: Loss) -> StoreResult<bool> {
+    async fn replace(
+        &self,
+        known: KnownState,
+        inspection: &Inspection,
+        loss: Loss,
+    ) -> StoreResult<bool> {
         let max_ttls = MaxTtls {
-            to_store: found.max_ttl.max(known.max_ttl),
+            to_store: inspection.max_ttl.max(known.max_ttl),
             configured: self.min_quarantine(),
         };
-        let mut successor = Successor::new(found, known, max_ttls, loss);
-        successor.is_pinned = self.rivalry.was_displaced_by(found);
+        let mut successor = Successor::new(inspection, known, max_ttls, loss);
+        successor.is_pinned = self.rivalry.was_displaced_by(inspection);
         let is_replaced = self.pool.write(successor.update()).await?;
         if is_replaced {
             warn(loss, successor.quarantine);
-            self.pool.affinity.prefer(found.actual.server);
-            if found.is_foreign() {
+            self.pool.affinity.prefer(inspection.actual.server);
+            if inspection.is_foreign() {
                 // A connection to the previous server would take the identity back (I11).
                 self.pool.retire();
             }

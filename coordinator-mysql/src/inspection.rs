@@ -37,17 +37,18 @@ pub(crate) const INSPECT: &str = "\
 
 /// What this process knows about the store. The numbers are zero until the first check.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Known {
+pub(crate) struct KnownState {
     /// A random number for the store ID, which a process keeps through data loss.
     pub(crate) store: u64,
     pub(crate) max_ttl: Duration,
     pub(crate) generation: u64,
     pub(crate) origin: Origin,
-    /// When the last successful check began, by our clock and by the server's.
-    pub(crate) checked: Option<Instant>,
-    pub(crate) checked_at: Moment,
+    /// When the last successful check began.
+    pub(crate) check_began: Option<Instant>,
+    /// The server's clock during that check.
+    pub(crate) check_server_time: Moment,
     /// A generation that is known to have lost data.
-    pub(crate) lost: u64,
+    pub(crate) lost_generation: u64,
     pub(crate) missing_since: Option<Instant>,
     pub(crate) quarantine_ends: Moment,
     pub(crate) cause: Cause,
@@ -114,7 +115,7 @@ pub(crate) struct Origin {
 
 /// The result of [`INSPECT`].
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct Inspection {
     pub(crate) now: Moment,
     pub(crate) actual: Origin,
     pub(crate) recorded: Origin,
@@ -134,7 +135,7 @@ pub(crate) struct Found {
     pub(crate) pin: u64,
 }
 
-impl Found {
+impl Inspection {
     pub(crate) fn from_row(row: &Row) -> StoreResult<Self> {
         let origin = |column| -> StoreResult<_> {
             Ok(Origin {
@@ -169,18 +170,18 @@ impl Found {
     /// Returns whether a new connection must confirm a change of origin, because a session only
     /// reads the start time when it opens. The first process to see an ordinary restart or failover
     /// has just done that, and may have no time for another login (T6).
-    pub(crate) fn needs_confirmation(&self, known: Known) -> bool {
-        let is_first = self.generation == known.generation
+    pub(crate) fn needs_confirmation(&self, known: KnownState) -> bool {
+        let is_first_to_notice = self.generation == known.generation
             && self.actual.boot != known.origin.boot
             && (self.is_foreign() || self.actual.boot > known.origin.boot);
-        let is_session_new = known.generation == 0 || known.has_reconnected || is_first;
+        let is_session_new = known.generation == 0 || known.has_reconnected || is_first_to_notice;
         self.actual != self.recorded && !is_session_new
     }
 
     /// Returns why data may have been lost.
-    pub(crate) fn loss(&self, known: Known) -> Option<Loss> {
+    pub(crate) fn loss(&self, known: KnownState) -> Option<Loss> {
         let is_familiar = known.generation == 0 || known.generation == self.generation;
-        if self.generation == known.lost
+        if self.generation == known.lost_generation
             || self.max_ttl < known.max_ttl
             || !(is_familiar || self.has_covering_quarantine(known))
         {
@@ -198,14 +199,14 @@ impl Found {
 
     /// Returns whether this generation's quarantine began after the last check. A short one also
     /// needs the process's rows to be intact (I10).
-    fn has_covering_quarantine(&self, known: Known) -> bool {
+    fn has_covering_quarantine(&self, known: KnownState) -> bool {
         // This server's clock may be behind the previous server's.
-        let last_seen = known.checked_at.min(self.now);
+        let last_seen = known.check_server_time.min(self.now);
         let covers = if self.predecessor == 0 {
             self.quarantine_ends + COMMIT_DELAY >= last_seen + known.max_ttl
         } else {
             self.predecessor >= known.generation
-                && known.lost != known.generation
+                && known.lost_generation != known.generation
                 && self.intact_since + COMMIT_DELAY >= last_seen
         };
         self.generation > known.generation && covers
@@ -236,16 +237,21 @@ mod tests {
     fn a_new_generation_needs_a_quarantine_that_began_since_the_last_check() {
         let at = |seconds| Moment::since_origin(Duration::from_secs(seconds));
         let max_ttl = Duration::from_secs(30);
-        let known = Known { generation: 5, checked_at: at(1000), max_ttl, ..Known::default() };
+        let known = KnownState {
+            generation: 5,
+            check_server_time: at(1000),
+            max_ttl,
+            ..KnownState::default()
+        };
         let is_accepted = |generation, began, now| {
-            let found = Found {
+            let inspection = Inspection {
                 generation,
                 max_ttl,
                 quarantine_ends: at(began) + max_ttl,
                 now: at(now),
-                ..Found::default()
+                ..Inspection::default()
             };
-            found.loss(known).is_none()
+            inspection.loss(known).is_none()
         };
         assert!(is_accepted(6, 1001, 2000));
         assert!(!is_accepted(6, 900, 2000));

@@ -47,9 +47,9 @@ async fn sweep(records: &Records) -> StoreResult<()> {
         loop {
             let sql = "SELECT id, revision, body, scope, name FROM {p}_record \
                 WHERE kind = ? AND revision < ? AND id > ? ORDER BY id LIMIT 256";
-            let idle =
+            let select_idle =
                 Statement::new(sql).bytes(kind).time(view.context.now - retention).bytes(after);
-            let page = records.pool.read(idle).await?;
+            let page = records.pool.read(select_idle).await?;
             let Some(last) = page.last() else { break };
             after = Id::from_bytes(last.bytes(0)?)?;
             if kind == LEASE {
@@ -74,20 +74,23 @@ async fn delete_messages(records: &Records, view: View) -> StoreResult<()> {
     let sql = "SELECT MAX(id) FROM {p}_message \
         WHERE published < ? AND id < (SELECT MAX(id) FROM {p}_message)";
     let select = Statement::new(sql).time(view.context.now - MESSAGE_RETENTION);
-    let last = records.pool.read_one(select).await?.number(0)?;
+    let last_expired_id = records.pool.read_one(select).await?.number(0)?;
+    if last_expired_id == 0 {
+        return Ok(());
+    }
     let sql = "DELETE FROM {p}_message WHERE id <= ? AND {writable} ORDER BY id LIMIT 256";
-    while last > 0 && records.pool.write_slow(Statement::new(sql).number(last)).await? {}
+    while records.pool.write_slow(Statement::new(sql).number(last_expired_id)).await? {}
     Ok(())
 }
 
 async fn delete_leases(records: &Records, view: View, page: &[Row]) -> StoreResult<()> {
     let mut removable = BTreeMap::new();
-    let mut highest = 0;
+    let mut highest_token = 0;
     for row in page {
         if let Ok(lease) = decode::<LeaseRecord>(row.bytes(2)?, "")
             && lease.is_removable(view.context.now, LEASE_RETENTION)
         {
-            highest = highest.max(lease.token().get());
+            highest_token = highest_token.max(lease.token().get());
             removable.insert(Id::from_bytes(row.bytes(0)?)?, row.number(1)?);
         }
     }
@@ -101,7 +104,7 @@ async fn delete_leases(records: &Records, view: View, page: &[Row]) -> StoreResu
 
     // Raise the high-water mark first, because grants rely on it once the record is gone.
     let sql = "UPDATE {p}_identity SET high_water = GREATEST(high_water, ?) WHERE {writable}";
-    records.pool.write_slow(Statement::new(sql).number(highest)).await?;
+    records.pool.write_slow(Statement::new(sql).number(highest_token)).await?;
     let unchanged: Vec<_> = removable
         .iter()
         .map(|(id, revision)| format!("(r.id = {id} AND r.revision = {revision})"))
@@ -110,7 +113,7 @@ async fn delete_leases(records: &Records, view: View, page: &[Row]) -> StoreResu
         "DELETE r, c FROM {{p}}_record r FORCE INDEX (PRIMARY) \
          LEFT JOIN {{p}}_counter c FORCE INDEX (PRIMARY) ON c.id = r.id \
          WHERE ({}) AND {{writable}} AND EXISTS (SELECT 1 FROM {{p}}_identity i \
-         WHERE i.generation = {} AND i.high_water >= {highest} AND {{same_server}})",
+         WHERE i.generation = {} AND i.high_water >= {highest_token} AND {{same_server}})",
         unchanged.join(" OR "),
         view.generation
     );
@@ -120,13 +123,13 @@ async fn delete_leases(records: &Records, view: View, page: &[Row]) -> StoreResu
 
 /// Returns the fences that an open transaction has locked, which cleanup must not wait for (F3).
 async fn locked_fences(records: &Records, ids: &str) -> StoreResult<BTreeSet<Id>> {
-    let all = format!("SELECT id FROM {{p}}_counter WHERE id IN ({ids})");
-    let unlocked = format!("{all} FOR UPDATE SKIP LOCKED");
+    let select_all = format!("SELECT id FROM {{p}}_counter WHERE id IN ({ids})");
+    let select_unlocked = format!("{select_all} FOR UPDATE SKIP LOCKED");
     let mut locked = BTreeSet::new();
-    for row in records.pool.read(Statement::new(all)).await? {
+    for row in records.pool.read(Statement::new(select_all)).await? {
         locked.insert(Id::from_bytes(row.bytes(0)?)?);
     }
-    for row in records.pool.read(Statement::new(unlocked)).await? {
+    for row in records.pool.read(Statement::new(select_unlocked)).await? {
         locked.remove(&Id::from_bytes(row.bytes(0)?)?);
     }
     Ok(locked)

@@ -26,17 +26,17 @@ use crate::records::{Attempts, Body, Change, CounterChange, Records, Stored};
 use crate::settings;
 
 /// The number of leases whose last state is remembered.
-const REMEMBERED: usize = 4096;
+const MAX_REMEMBERED: usize = 4096;
 
 /// A release skips its read if the remembered state is at most this old.
-const RECENT: Duration = Duration::from_secs(1);
+const MAX_REMEMBERED_AGE: Duration = Duration::from_secs(1);
 
 /// With a TTL below this, a request could time out before a blocked write does, and would never find
 /// out that a transaction is in the way. Such a grant checks the fence first (F3).
 const SHORT_TTL: Duration = Duration::from_secs(9);
 
 /// With this many leases in use, renewals wait for each other in order to share a commit (P26).
-const MANY: usize = 32;
+const MIN_LEASES_TO_DELAY: usize = 32;
 const MAX_RENEWAL_DELAY: Duration = Duration::from_millis(100);
 
 impl Body for LeaseRecord {
@@ -65,22 +65,29 @@ impl Body for LeaseRecord {
         }
         // A holder that didn't release its lease may be frozen in a transaction.
         let is_suspect = old.body.holder(Moment::ZERO).is_some();
-        let is_hurried = old.counter.number > 0
+        let has_short_ttl = old.counter.number > 0
             && self.held_for(old.view.context.now).is_some_and(|ttl| ttl < SHORT_TTL);
         Change {
             is_grant: true,
             is_renewal: false,
             claim: None,
-            probe: (is_suspect || is_hurried).then_some("counter"),
+            probe: (is_suspect || has_short_ttl).then_some("counter"),
             counter: Some(CounterChange::Fence(self.token().get())),
         }
     }
 }
 
+/// A held lease's state after this process's latest request.
+#[derive(Clone)]
+struct RememberedLease {
+    stored: Stored<LeaseRecord>,
+    /// When that request completed.
+    seen_at: Instant,
+}
+
 pub(crate) struct Leases {
     records: Arc<Records>,
-    /// Each held lease's state after this process's latest request, and when that completed.
-    seen: Mutex<BTreeMap<Id, (Stored<LeaseRecord>, Instant)>>,
+    remembered: Mutex<BTreeMap<Id, RememberedLease>>,
     routine_reads: Batcher<Address, Stored<LeaseRecord>>,
     urgent_reads: Batcher<Address, Stored<LeaseRecord>>,
     /// When the renewals that are being delayed go ahead.
@@ -92,7 +99,7 @@ impl Leases {
     pub(crate) fn new(records: Arc<Records>) -> Self {
         Self {
             records,
-            seen: Mutex::default(),
+            remembered: Mutex::default(),
             routine_reads: Batcher::new(Priority::Routine, ErrorKind::Unavailable),
             urgent_reads: Batcher::new(Priority::Urgent, ErrorKind::Unavailable),
             next_renewals: Mutex::new(Instant::now()),
@@ -101,6 +108,7 @@ impl Leases {
     }
 
     /// Like [`Records::update`], but also notices if the row was deleted or rolled back (I1).
+    /// Returns the result of `decide`, and the row's revision.
     async fn update<T: Send>(
         &self,
         address: &Address,
@@ -108,10 +116,10 @@ impl Leases {
     ) -> StoreResult<(T, u64)> {
         let mut attempts = Attempts::default();
         loop {
-            let seen = self.seen.lock().get(&address.id).cloned();
+            let remembered = self.remembered.lock().get(&address.id).cloned();
             let old = self.read(address).await?;
-            let is_lost =
-                is_behind_fence(&old) || seen.is_some_and(|(seen, _)| was_lost(&seen, &old));
+            let is_lost = is_behind_fence(&old)
+                || remembered.is_some_and(|lease| was_lost(&lease.stored, &old));
             if is_lost && !old.view.is_read_only {
                 self.records.identity.report_loss(old.view.generation);
                 continue;
@@ -127,16 +135,20 @@ impl Leases {
     /// Reads leases from one snapshot. Leaves out those that [`Self::update`] must report or repair.
     async fn read_intact(&self, keys: &[Key]) -> StoreResult<Vec<Option<Stored<LeaseRecord>>>> {
         let addresses: Vec<_> = keys.iter().map(Address::lease).collect();
-        let seen: Vec<_> = addresses
+        let remembered: Vec<_> = addresses
             .iter()
-            .map(|address| self.seen.lock().get(&address.id).map(|(stored, _)| stored.clone()))
+            .map(|address| {
+                self.remembered.lock().get(&address.id).map(|lease| lease.stored.clone())
+            })
             .collect();
         let mut leases = Vec::new();
-        for (found, seen) in self.records.read_many(&addresses).await?.into_iter().zip(seen) {
-            let found = found?;
-            let is_lost =
-                is_behind_fence(&found) || seen.is_some_and(|seen| was_lost(&seen, &found));
-            leases.push((!is_lost && !found.was_shortened).then_some(found));
+        for (stored, remembered) in
+            self.records.read_many(&addresses).await?.into_iter().zip(remembered)
+        {
+            let stored = stored?;
+            let is_lost = is_behind_fence(&stored)
+                || remembered.is_some_and(|remembered| was_lost(&remembered, &stored));
+            leases.push((!is_lost && !stored.was_shortened).then_some(stored));
         }
         Ok(leases)
     }
@@ -160,41 +172,40 @@ impl Leases {
     ) -> StoreResult<Option<u64>> {
         let change = lease.change(&old);
         let read_at = Instant::now();
-        let Some(mut new) = self.records.write(address, (old, lease), change, attempts).await?
-        else {
+        let Some(mut new) = self.records.write(address, old, lease, change, attempts).await? else {
             return Ok(None);
         };
 
         let revision = new.revision;
-        let mut seen = self.seen.lock();
+        let mut remembered = self.remembered.lock();
         if new.body.holder(new.view.context.now).is_none() {
-            seen.remove(&address.id);
+            remembered.remove(&address.id);
         } else {
-            if seen.len() >= REMEMBERED {
-                seen.pop_first();
+            if remembered.len() >= MAX_REMEMBERED {
+                remembered.pop_first();
             }
             new.view.context.now = new.view.context.now + read_at.elapsed();
-            seen.insert(address.id, (new, Instant::now()));
+            remembered.insert(address.id, RememberedLease { stored: new, seen_at: Instant::now() });
         }
         Ok(Some(revision))
     }
 
     /// Returns the remembered state, with its clock reading advanced to the present.
     fn recent(&self, address: &Address) -> Option<Stored<LeaseRecord>> {
-        let (mut stored, seen_at) = self.seen.lock().get(&address.id).cloned()?;
+        let RememberedLease { mut stored, seen_at } =
+            self.remembered.lock().get(&address.id).cloned()?;
         stored.view.context.now = stored.view.context.now + seen_at.elapsed();
-        (seen_at.elapsed() < RECENT).then_some(stored)
+        (seen_at.elapsed() < MAX_REMEMBERED_AGE).then_some(stored)
     }
 
     /// Returns until when to delay a renewal. Only one that is on schedule has time to spare: an
     /// early one follows a slow response, and a late one follows a failure (T6).
     fn renewal_time(&self, address: &Address, claim: &Claim) -> Option<Instant> {
-        let seen = self.seen.lock();
+        let remembered = self.remembered.lock();
         let now = Instant::now();
-        let (_, seen_at) = seen.get(&address.id)?;
-        let age = now - *seen_at;
+        let age = now - remembered.get(&address.id)?.seen_at;
         let is_on_schedule = (claim.ttl / 20..claim.ttl / 2).contains(&age);
-        if seen.len() < MANY || !claim.trusted || !is_on_schedule {
+        if remembered.len() < MIN_LEASES_TO_DELAY || !claim.trusted || !is_on_schedule {
             return None;
         }
         let latest = now + (claim.ttl / 100).min(MAX_RENEWAL_DELAY);
@@ -237,11 +248,13 @@ impl LeaseRequests for Leases {
             }
             Ok(response)
         };
-        self.update(&address, decide).await?.0
+        let (acquisition, _) = self.update(&address, decide).await?;
+        acquisition
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> StoreResult<Renewal> {
-        Ok(self.renew_with_identity(claim, token).await?.0)
+        let (renewal, _) = self.renew_with_identity(claim, token).await?;
+        Ok(renewal)
     }
 
     /// The write only succeeds under the generation that was read (I9).
@@ -257,10 +270,12 @@ impl LeaseRequests for Leases {
         loop {
             let decide =
                 |lease: &mut _, old: &Stored<_>| (renew(lease, claim, token, old), old.view);
-            let (renewal, view) = Priority::Urgent.scope(self.update(&address, decide)).await?.0;
+            let ((renewal, view), _) =
+                Priority::Urgent.scope(self.update(&address, decide)).await?;
             if let Some(renewal) = renewal? {
-                let quarantine = view.context.quarantine.filter(|_| renewal == Renewal::Renewed);
-                return Ok((renewal, quarantine.map(|_| view.memory())));
+                let is_renewed_in_quarantine =
+                    renewal == Renewal::Renewed && view.context.quarantine.is_some();
+                return Ok((renewal, is_renewed_in_quarantine.then(|| view.memory())));
             }
             self.records.identity.report_loss(view.generation);
         }
@@ -279,13 +294,15 @@ impl LeaseRequests for Leases {
         // The write fails if the remembered state is out of date or the lease has expired.
         if let Some(old) = self.recent(&address) {
             let mut lease = old.body.clone();
-            if decide(&mut lease, &old) == Release::Released
+            let release = decide(&mut lease, &old);
+            if release == Release::Released
                 && self.write(&address, old, lease, &mut Attempts::default()).await?.is_some()
             {
                 return Ok(Release::Released);
             }
         }
-        Ok(self.update(&address, decide).await?.0)
+        let (release, _) = self.update(&address, decide).await?;
+        Ok(release)
     }
 
     async fn holder(&self, key: &Key) -> StoreResult<Option<Holder>> {
@@ -393,9 +410,9 @@ fn renew(
     }
     let holder = lease.holder(old.view.context.now);
     if old.view.is_doubtful && holder.is_none_or(|holder| holder.token != token) {
-        let full =
+        let full_quarantine =
             RequestContext { quarantine: Some(old.view.context.max_ttl), ..old.view.context };
-        if lease.clone().renew(claim, token, full) == Ok(Renewal::Renewed) {
+        if lease.clone().renew(claim, token, full_quarantine) == Ok(Renewal::Renewed) {
             return Ok(None);
         }
     }
@@ -411,15 +428,16 @@ fn context(old: &Stored<LeaseRecord>) -> RequestContext {
 }
 
 /// Returns whether a lease's row is older than its fence. Cleanup deletes the two together.
-fn is_behind_fence(found: &Stored<LeaseRecord>) -> bool {
-    found.body.token().get() < found.counter.number
-        && found.counter.reports == found.view.generation
+fn is_behind_fence(stored: &Stored<LeaseRecord>) -> bool {
+    stored.body.token().get() < stored.counter.number
+        && stored.counter.reports == stored.view.generation
 }
 
 /// Returns whether a held lease's row has gone back in time too soon for cleanup to explain it.
-fn was_lost(seen: &Stored<LeaseRecord>, found: &Stored<LeaseRecord>) -> bool {
-    let has_gone_back = found.revision < seen.revision || found.body.token() < seen.body.token();
-    seen.view.generation == found.view.generation
+fn was_lost(remembered: &Stored<LeaseRecord>, stored: &Stored<LeaseRecord>) -> bool {
+    let has_gone_back =
+        stored.revision < remembered.revision || stored.body.token() < remembered.body.token();
+    remembered.view.generation == stored.view.generation
         && has_gone_back
-        && found.view.context.now.since(seen.view.context.now) < LEASE_RETENTION / 2
+        && stored.view.context.now.since(remembered.view.context.now) < LEASE_RETENTION / 2
 }

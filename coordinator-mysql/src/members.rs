@@ -45,11 +45,10 @@ impl Body for GroupRecord {
     fn change(&self, old: &Stored<Self>) -> Change {
         let before = old.body.versions();
         let after = self.versions();
-        let add = Counter {
-            number: (after.members != before.members).into(),
-            // A new record seeds both of its versions, but has no report yet.
-            reports: (after.reports != before.reports && before != Versions::default()).into(),
-        };
+        let members_changed = after.members != before.members;
+        // A new record seeds both of its versions, but has no report yet.
+        let reports_changed = after.reports != before.reports && before != Versions::default();
+        let add = Counter { number: members_changed.into(), reports: reports_changed.into() };
         let counter = (after != before).then_some(CounterChange::Versions { add, limit: u64::MAX });
         Change { counter, ..Change::default() }
     }
@@ -63,7 +62,7 @@ impl Members {
         let address = Address::member(&join.group, &join.id);
         let mut attempts = Attempts::default();
         loop {
-            let (old, live) = self.0.read_and_count::<GroupRecord>(&address).await?;
+            let (old, live_count) = self.0.read_and_count::<GroupRecord>(&address).await?;
             let mut member = old.body.clone();
             let joined = member.join(join, &old.view.memory(), old.view.context)?;
             let mut change = member.change(&old);
@@ -72,10 +71,11 @@ impl Members {
             {
                 // Each concurrent join adds one to the counter, so this enforces the limit (S10)
                 // without making joins conflict while there is room.
-                let spare = (MAX_MEMBERS as u64).checked_sub(live + 1).ok_or(Refusal::GroupFull)?;
+                let spare =
+                    (MAX_MEMBERS as u64).checked_sub(live_count + 1).ok_or(Refusal::GroupFull)?;
                 *limit = old.counter.number + spare;
             }
-            if self.0.write(&address, (old, member), change, &mut attempts).await?.is_some() {
+            if self.0.write(&address, old, member, change, &mut attempts).await?.is_some() {
                 return Ok(joined);
             }
         }
@@ -97,12 +97,10 @@ impl MemberRequests for Members {
                 })?;
             // The caller counts this from when it sent the join, so don't subtract the time that
             // has passed since then as well (T1).
-            if let (
-                MemberState::Live { expires_in, .. },
-                Some(MemberState::Live { expires_in: full, .. }),
-            ) = (&mut own.state, granted)
+            if let MemberState::Live { expires_in, .. } = &mut own.state
+                && let Some(MemberState::Live { expires_in: granted_ttl, .. }) = granted
             {
-                *expires_in = full;
+                *expires_in = granted_ttl;
             }
         }
         Ok(joined)
@@ -116,8 +114,8 @@ impl MemberRequests for Members {
             }
             outcome
         };
-        // P26
         let address = Address::member(&beat.group, &beat.id);
+        // Routine requests must not delay a heartbeat (P26).
         let (mut outcome, stored) = Priority::Urgent.scope(self.0.update(&address, decide)).await?;
         if let HeartbeatOutcome::Alive { news, .. } = &mut outcome {
             let current = versions(stored.view, stored.counter);
@@ -144,7 +142,8 @@ impl MemberRequests for Members {
     ) -> StoreResult<Leave> {
         let decide =
             |member: &mut GroupRecord, view: View| member.leave(id, incarnation, view.context.now);
-        Ok(self.0.update(&Address::member(group, id), decide).await?.0)
+        let (leave, _) = self.0.update(&Address::member(group, id), decide).await?;
+        Ok(leave)
     }
 
     async fn evict(
@@ -155,13 +154,14 @@ impl MemberRequests for Members {
     ) -> StoreResult<Eviction> {
         let decide =
             |member: &mut GroupRecord, view: View| member.evict(id, incarnation, view.context);
-        Ok(self.0.update(&Address::member(group, id), decide).await?.0)
+        let (eviction, _) = self.0.update(&Address::member(group, id), decide).await?;
+        Ok(eviction)
     }
 
     async fn snapshot(&self, group: &Group) -> StoreResult<Snapshot> {
         let mut listing =
             self.0.list::<GroupRecord>(&Address::member(group, &"".into()), "").await?;
-        listing.records.sort_by(|a, b| a.0.cmp(&b.0));
+        listing.records.sort_by(|(a, _), (b, _)| a.cmp(b));
         let now = listing.view.context.now;
         Ok(Snapshot {
             versions: versions(listing.view, listing.counter),

@@ -42,6 +42,7 @@ pub(crate) struct Batch {
 
 /// Returns a topic's bit in a row's Bloom filter, which lets readers skip most other topics.
 pub(crate) fn topic_bit(topic: &str) -> u64 {
+    // The column is a signed `BIGINT`, so the highest bit stays clear.
     1 << (Id::of(&[topic]).as_ref()[0] % 63)
 }
 

@@ -64,7 +64,7 @@ impl Poller {
 async fn run(pool: Arc<Pool>, waiters: Arc<Mutex<Waiters<Watch>>>) {
     let interval = pool.config().poll_interval;
     let quiet_interval = (interval * QUIET_FACTOR).min(MAX_QUIET_INTERVAL);
-    let mut groups = Vec::new();
+    let mut group_numbers = Vec::new();
     let mut changed_at = Instant::now();
     let mut polled_at = Instant::now();
     loop {
@@ -78,24 +78,24 @@ async fn run(pool: Arc<Pool>, waiters: Arc<Mutex<Waiters<Watch>>>) {
         }
 
         polled_at = Instant::now();
-        let previous = std::mem::take(&mut groups);
+        let previous = std::mem::take(&mut group_numbers);
         for chunk in watches.chunks(CHUNK) {
             // After a failure, each waiter's own read reports the error.
-            let found = poll(&pool, chunk).await.ok();
+            let numbers = poll(&pool, chunk).await.ok();
             let waiters = waiters.lock();
             for watch in chunk {
                 let id = match *watch {
                     Watch::Record(id) | Watch::Group(id) => id,
                     Watch::Messages => Id::default(),
                 };
-                let number = found.as_ref().map(|numbers| numbers.get(&id).copied().unwrap_or(0));
+                let number = numbers.as_ref().map(|numbers| numbers.get(&id).copied().unwrap_or(0));
                 waiters.notify(watch, number);
                 if matches!(watch, Watch::Group(_)) {
-                    groups.push((id, number));
+                    group_numbers.push((id, number));
                 }
             }
         }
-        if groups != previous {
+        if group_numbers != previous {
             changed_at = Instant::now();
         }
     }

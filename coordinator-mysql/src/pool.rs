@@ -50,7 +50,7 @@ pub(crate) struct Pool {
     pub(crate) affinity: Affinity,
     connector: Connector,
     /// The most recently used connection is at the back.
-    idle: Mutex<VecDeque<(Session, Instant)>>,
+    idle: Mutex<VecDeque<IdleSession>>,
     /// Connections that were opened before this time are closed after their current statement.
     retired_at: Mutex<Option<Instant>>,
     /// The server's start time, according to the latest connection.
@@ -62,6 +62,18 @@ pub(crate) struct Pool {
     /// Held by the one connection attempt that is only replaced as a last resort (T8).
     patient_login: Semaphore,
     pace: Pace,
+}
+
+struct IdleSession {
+    session: Session,
+    used_at: Instant,
+}
+
+/// Where a statement's connection came from.
+#[derive(Clone, Copy, PartialEq)]
+enum SessionSource {
+    Reused,
+    Dialed,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -76,8 +88,14 @@ struct Request {
     permits: Permits,
 }
 
-/// The rows that a read returned, or the number of rows that a write matched.
-type Response = (Vec<Row>, u64);
+#[derive(Default)]
+struct Response {
+    /// The rows that a read returned.
+    rows: Vec<Row>,
+    /// The number of rows that a write matched.
+    matched: u64,
+}
+
 type Caller = oneshot::Sender<StoreResult<Response>>;
 
 impl Pool {
@@ -132,7 +150,7 @@ impl Pool {
     }
 
     pub(crate) async fn read(self: &Arc<Self>, statement: Statement) -> StoreResult<Vec<Row>> {
-        Ok(self.submit(statement, Access::Read).await?.0)
+        Ok(self.submit(statement, Access::Read).await?.rows)
     }
 
     /// Reads a statement's only row.
@@ -147,7 +165,7 @@ impl Pool {
 
     /// Runs a write and returns the number of rows that it matched.
     pub(crate) async fn write_rows(self: &Arc<Self>, statement: Statement) -> StoreResult<u64> {
-        Ok(self.submit(statement, Access::Write).await?.1)
+        Ok(self.submit(statement, Access::Write).await?.matched)
     }
 
     /// Like `write`, for statements that are large or may wait for an application's transaction.
@@ -171,7 +189,8 @@ impl Pool {
     /// reset of the uptime, and would keep putting their start time back into the identity (I1).
     fn retire_other_boots(&self, new: &Session) {
         let mut boot = self.boot.lock();
-        if boot.replace(new.boot).is_some_and(|old| old != new.boot) {
+        let old_boot = boot.replace(new.boot);
+        if old_boot.is_some_and(|old| old != new.boot) {
             let mut retired_at = self.retired_at.lock();
             *retired_at = (*retired_at).max(Some(new.opened_at));
             drop(retired_at);
@@ -192,7 +211,7 @@ impl Pool {
         debug_assert!(access == Access::Read || statement.is_guarded());
         let permits = tokio::select! {
             biased;
-            permits = self.limits.acquire(Priority::current(), access == Access::Write) => permits,
+            permits = self.limits.acquire(Priority::current(), access) => permits,
             error = self.until_stalled(access) => return Err(error),
         };
         self.spawn(Request { statement, access, permits }).await
@@ -208,7 +227,8 @@ impl Pool {
             if request.permits.is_extra {
                 pool.disconnect();
             }
-            drop((request, in_use));
+            drop(request);
+            drop(in_use);
             drop(caller.send(response));
         });
         response
@@ -223,7 +243,7 @@ impl Pool {
     ) -> StoreResult<Response> {
         let access = request.access;
         if let Some(session) = self.take_idle() {
-            let response = self.run_on(session, request, true, caller).await;
+            let response = self.run_on(session, request, SessionSource::Reused, caller).await;
             // The connection may have been closed or silenced while it was idle.
             if access == Access::Write || !response.as_ref().is_err_and(is_fatal) {
                 return response;
@@ -242,7 +262,7 @@ impl Pool {
             session = self.dial(access) => session.map_err(StoreError::unavailable)?,
             () = given_up => return Ok(Response::default()),
         };
-        self.run_on(session, request, false, caller).await
+        self.run_on(session, request, SessionSource::Dialed, caller).await
     }
 
     /// A read is only repeated if it ran on a reused connection, so a slow one always completes.
@@ -250,7 +270,7 @@ impl Pool {
         self: &Arc<Self>,
         mut session: Session,
         request: &Request,
-        is_reused: bool,
+        source: SessionSource,
         caller: &mut Caller,
     ) -> StoreResult<Response> {
         let statement = &request.statement;
@@ -266,7 +286,9 @@ impl Pool {
         let replaced = async {
             match access {
                 _ if statement.is_large() => pending().await,
-                Access::Read if is_reused => self.repeat_read(statement).await,
+                Access::Read if source == SessionSource::Reused => {
+                    self.repeat_read(statement).await
+                }
                 Access::Read => pending().await,
                 Access::Write => {
                     self.until_write_is_lost(id).await;
@@ -302,7 +324,7 @@ impl Pool {
         let as_text =
             statement.is_text() || (self.round_trip() >= SLOW_LINK && !statement.is_large());
         let sql = as_text.then(|| AssertSqlSafe(statement.inlined(prefix)));
-        let response = execute(&mut session.connection, (statement, sql), prefix, access).await;
+        let response = execute(&mut session.connection, statement, sql, prefix, access).await;
         if response.is_ok() && !statement.is_large() {
             self.pace.record(sent_at, access == Access::Read);
         }
@@ -326,14 +348,14 @@ impl Pool {
         let mut idle = self.idle.lock();
         let is_retired = Some(session.opened_at) < *self.retired_at.lock();
         if !is_retired && !self.spawner.closer.is_closed() {
-            idle.push_back((session, Instant::now()));
+            idle.push_back(IdleSession { session, used_at: Instant::now() });
         }
     }
 
     fn take_idle(&self) -> Option<Session> {
         let mut idle = self.idle.lock();
-        idle.retain(|(_, used_at)| used_at.elapsed() <= IDLE_TIMEOUT);
-        idle.pop_back().map(|(session, _)| session)
+        idle.retain(|entry| entry.used_at.elapsed() <= IDLE_TIMEOUT);
+        idle.pop_back().map(|entry| entry.session)
     }
 }
 
@@ -353,25 +375,28 @@ async fn abandoned(caller: &mut Caller) {
 
 async fn execute(
     connection: &mut MySqlConnection,
-    (statement, text): (&Statement, Option<AssertSqlSafe<String>>),
+    statement: &Statement,
+    text: Option<AssertSqlSafe<String>>,
     prefix: &str,
     access: Access,
 ) -> StoreResult<Response> {
     let failed = |error| classify(&error, access.if_unknown());
     match access {
         Access::Read => {
-            let rows = match text {
+            let query = match text {
                 Some(text) => connection.fetch_all(text),
                 None => connection.fetch_all(statement.query(prefix)),
             };
-            Ok((rows.await.map_err(failed)?.into_iter().map(Row).collect(), 0))
+            let rows = query.await.map_err(failed)?.into_iter().map(Row).collect();
+            Ok(Response { rows, matched: 0 })
         }
         Access::Write => {
-            let done = match text {
+            let query = match text {
                 Some(text) => connection.execute(text),
                 None => connection.execute(statement.query(prefix)),
             };
-            Ok((Vec::new(), done.await.map_err(failed)?.rows_affected()))
+            let matched = query.await.map_err(failed)?.rows_affected();
+            Ok(Response { rows: Vec::new(), matched })
         }
     }
 }

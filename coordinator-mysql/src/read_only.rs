@@ -7,28 +7,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::StoreResult;
-use crate::inspection::{Cause, Found, Known, Loss};
+use crate::inspection::{Cause, Inspection, KnownState, Loss};
 use crate::pool::Pool;
 use crate::rivalry::PIN_TIMEOUT;
 use crate::statement::{Statement, micros};
 use crate::successor::{MaxTtls, Successor};
 
 /// Adds the quarantine that the next process will start, unless this server only has a copy.
-pub(crate) async fn preview(pool: &Arc<Pool>, mut found: Found) -> StoreResult<Found> {
-    let mut left = found.quarantine_left();
-    let mut cause = found.cause;
-    if let Some(loss) = found.loss(Known::default())
+pub(crate) async fn preview(
+    pool: &Arc<Pool>,
+    mut inspection: Inspection,
+) -> StoreResult<Inspection> {
+    let mut left = inspection.quarantine_left();
+    let mut cause = inspection.cause;
+    if let Some(loss) = inspection.loss(KnownState::default())
         && pool.server().is_writable
         && !(loss == Loss::AnotherServer && is_used_elsewhere(pool).await?)
     {
-        let max_ttls = MaxTtls { to_store: found.max_ttl, configured: Duration::ZERO };
-        let next = Successor::new(&found, Known::default(), max_ttls, loss);
-        left = next.quarantine;
-        cause = Cause(next.cause);
+        let max_ttls = MaxTtls { to_store: inspection.max_ttl, configured: Duration::ZERO };
+        let successor = Successor::new(&inspection, KnownState::default(), max_ttls, loss);
+        left = successor.quarantine;
+        cause = Cause(successor.cause);
     }
-    found.quarantine_ends = found.now + left;
-    found.cause = cause;
-    Ok(found)
+    inspection.quarantine_ends = inspection.now + left;
+    inspection.cause = cause;
+    Ok(inspection)
 }
 
 /// Returns whether processes appear to be using the store through another server. This also detects

@@ -158,7 +158,8 @@ impl Records {
 
     pub(crate) async fn read<B: Body>(&self, address: &Address) -> StoreResult<Stored<B>> {
         let select = Statement::new(format!("SELECT {HEADER}, {COLUMNS} {ONE_RECORD}"));
-        Ok(self.read_one(address, select).await?.0)
+        let (stored, _) = self.read_one(address, select).await?;
+        Ok(stored)
     }
 
     /// Like [`Self::read`], but also counts the records that are held in the same scope.
@@ -234,7 +235,7 @@ impl Records {
             let mut body = old.body.clone();
             let response = decide(&mut body, old.view);
             let change = body.change(&old);
-            if let Some(new) = self.write(address, (old, body), change, &mut attempts).await? {
+            if let Some(new) = self.write(address, old, body, change, &mut attempts).await? {
                 return Ok((response, new));
             }
         }
@@ -245,7 +246,8 @@ impl Records {
     pub(crate) async fn write<B: Body>(
         &self,
         address: &Address,
-        (old, body): (Stored<B>, B),
+        old: Stored<B>,
+        body: B,
         change: Change,
         attempts: &mut Attempts,
     ) -> StoreResult<Option<Stored<B>>> {
@@ -256,10 +258,12 @@ impl Records {
         let new = old.successor(body, change.counter);
         let is_blocked = attempts.blocked_since.is_some();
         let fence = match change.counter {
-            Some(CounterChange::Fence(_)) => FenceRow::Lease(address.id, old.counter.number),
+            Some(CounterChange::Fence(_)) => {
+                FenceRow::Lease { id: address.id, token: old.counter.number }
+            }
             Some(CounterChange::Versions { .. }) | None => FenceRow::Record(address.id),
         };
-        match self.attempt(address, (&old, &new), &change, is_blocked).await {
+        match self.attempt(address, &old, &new, &change, is_blocked).await {
             Ok(true) => {
                 self.blockers.forget(fence);
                 self.notify(address, &old, &change);
@@ -328,15 +332,17 @@ impl Records {
         Ok(())
     }
 
+    /// Tries the write once. Returns `false` if the caller must read the record again.
     async fn attempt<B: Body>(
         &self,
         address: &Address,
-        (old, new): (&Stored<B>, &Stored<B>),
+        old: &Stored<B>,
+        new: &Stored<B>,
         change: &Change,
         is_blocked: bool,
     ) -> StoreResult<bool> {
         let raises_fence = matches!(change.counter, Some(CounterChange::Fence(_)));
-        let (_turn, is_checked) = if !raises_fence {
+        let (_turn, is_identity_checked) = if !raises_fence {
             (None, false)
         } else if let Ok(turn) = self.granting.try_acquire() {
             (Some(turn), false)
@@ -344,12 +350,13 @@ impl Records {
             (Some(self.queue_grant(new).await?), true)
         };
 
-        if let Some(table) = change.probe.or((raises_fence && is_blocked).then_some("counter")) {
+        let is_fence_blocked = raises_fence && is_blocked;
+        if let Some(table) = change.probe.or(is_fence_blocked.then_some("counter")) {
             // `UPDATE` has no `NOWAIT`, and would occupy a connection while it waits (F3).
             let probe = format!("SELECT 1 FROM {{p}}_{table} WHERE id = ? FOR UPDATE NOWAIT");
             self.pool.read(Statement::new(probe).bytes(address.id)).await?;
         }
-        if change.is_grant && !is_checked {
+        if change.is_grant && !is_identity_checked {
             self.identity.check_before_grant().await?;
         }
 
@@ -359,7 +366,8 @@ impl Records {
         {
             return self.pool.write_slow(insert_lease(address, new, token)).await;
         }
-        if old.revision == 0 || (address.counter.is_some() && !old.has_counter) {
+        let lacks_counter = address.counter.is_some() && !old.has_counter;
+        if old.revision == 0 || lacks_counter {
             self.create(address, old).await?;
             return Ok(false);
         }
@@ -511,18 +519,19 @@ fn update<B: Body>(
     new: &Stored<B>,
     counter: Option<CounterChange>,
 ) -> Statement {
-    const BOTH: &str = "{p}_record r STRAIGHT_JOIN {p}_counter c ON c.id = ?";
+    const RECORD_AND_COUNTER: &str = "{p}_record r STRAIGHT_JOIN {p}_counter c ON c.id = ?";
     let id = address.counter.unwrap_or_default();
     let update = match counter {
         None => Statement::new(format!("UPDATE {{p}}_record r SET {SET} WHERE {UNCHANGED}")),
         Some(CounterChange::Fence(token)) => {
-            let sql =
-                format!("UPDATE {BOTH} SET c.number = ?, c.reports = ?, {SET} WHERE {UNCHANGED}");
+            let sql = format!(
+                "UPDATE {RECORD_AND_COUNTER} SET c.number = ?, c.reports = ?, {SET} WHERE {UNCHANGED}"
+            );
             Statement::new(sql).bytes(id).number(token).number(new.view.generation)
         }
         Some(CounterChange::Versions { add, limit }) => {
             let sql = format!(
-                "UPDATE {BOTH} AND c.number <= ? \
+                "UPDATE {RECORD_AND_COUNTER} AND c.number <= ? \
                  SET c.number = c.number + ?, c.reports = c.reports + ?, {SET} WHERE {UNCHANGED}"
             );
             Statement::new(sql).bytes(id).number(limit).number(add.number).number(add.reports)

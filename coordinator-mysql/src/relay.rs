@@ -80,8 +80,11 @@ pub(crate) async fn try_connect(
         && tls.mode < TlsMode::VerifyCa;
     let has_fallback = !config.tls_strict && (cfg!(feature = "tls") || has_application_tls);
     let is_preferred = IS_PREFERRED.load(Ordering::Relaxed);
-    if has_fallback && !(is_preferred && has_loopback(config.connect_timeout / 10).await) {
-        return None;
+    if has_fallback {
+        let uses_relay = is_preferred && has_loopback(config.connect_timeout / 10).await;
+        if !uses_relay {
+            return None;
+        }
     }
 
     let connected = connect(options, tls, closer).await;
@@ -159,12 +162,12 @@ async fn forward(mut client: TcpStream, stream: Stream, _in_use: InUse) {
     let mut server = Upstream { stream, is_idle: AtomicBool::new(false) };
     let (mut from_client, mut to_client) = client.split();
     let (mut from_server, mut to_server) = split(&mut server.stream);
-    let ended = tokio::select! {
+    let outcome = tokio::select! {
         biased;
-        ended = receive(&mut from_server, &mut to_client, &server.is_idle) => ended,
-        ended = send(&mut from_client, &mut to_server, &server.is_idle) => ended,
+        outcome = receive(&mut from_server, &mut to_client, &server.is_idle) => outcome,
+        outcome = send(&mut from_client, &mut to_server, &server.is_idle) => outcome,
     };
-    if let Err(error) = ended {
+    if let Err(error) = outcome {
         tracing::debug!(%error, "lost a connection to MySQL");
     }
 }

@@ -12,7 +12,7 @@ use coordinator_backend_kit::{Mutex, StoreError};
 use tokio::time::{Instant, sleep};
 
 use crate::error::{ConnectError, StoreResult};
-use crate::inspection::{Found, Known, QUARANTINE_ROW};
+use crate::inspection::{Inspection, KnownState, QUARANTINE_ROW};
 use crate::pool::Pool;
 use crate::statement::{Statement, micros};
 
@@ -40,7 +40,7 @@ struct State {
 struct Sighting {
     pin: u64,
     server: u64,
-    at: Instant,
+    seen_at: Instant,
     /// Whether it saw the previous value shortly before, through the same server. Behind a load
     /// balancer, the next login may lead to the pinned server instead.
     is_renewal: bool,
@@ -51,7 +51,7 @@ enum Verdict {
     /// New connections may lead to the other server, or its pin may lapse.
     LookAgain,
     Refuse {
-        is_news: bool,
+        is_new_renewal: bool,
     },
 }
 
@@ -61,14 +61,15 @@ impl Rivalry {
     pub(crate) async fn may_take_over(
         &self,
         pool: &Pool,
-        (known, found): (Known, &Found),
+        known: KnownState,
+        inspection: &Inspection,
         read_at: Instant,
     ) -> StoreResult<bool> {
         let verdict = if pool.affinity.is_balanced() {
             // The pool either reaches the identity's server, or concludes that it is gone.
             Verdict::LookAgain
         } else {
-            self.0.lock().judge(known, found, read_at)
+            self.0.lock().judge(known, inspection, read_at)
         };
         match verdict {
             Verdict::TakeOver => Ok(true),
@@ -77,8 +78,8 @@ impl Rivalry {
                 sleep(POLL_INTERVAL).await;
                 Ok(false)
             }
-            Verdict::Refuse { is_news } => {
-                if is_news {
+            Verdict::Refuse { is_new_renewal } => {
+                if is_new_renewal {
                     pool.disconnect();
                 }
                 let address = pool.config().address();
@@ -88,32 +89,42 @@ impl Rivalry {
     }
 
     /// Returns whether this identity displaced this process, so its successor must be pinned.
-    pub(crate) fn was_displaced_by(&self, found: &Found) -> bool {
-        found.is_foreign() && self.0.lock().displaced_by == found.generation
+    pub(crate) fn was_displaced_by(&self, inspection: &Inspection) -> bool {
+        inspection.is_foreign() && self.0.lock().displaced_by == inspection.generation
     }
 }
 
 impl State {
-    fn judge(&mut self, known: Known, found: &Found, read_at: Instant) -> Verdict {
-        let is_displaced = known.origin == found.actual && found.generation > known.generation;
-        if is_displaced && self.displaced_by != found.generation {
-            self.displaced_by = found.generation;
+    fn judge(&mut self, known: KnownState, inspection: &Inspection, read_at: Instant) -> Verdict {
+        let is_displaced =
+            known.origin == inspection.actual && inspection.generation > known.generation;
+        if is_displaced && self.displaced_by != inspection.generation {
+            self.displaced_by = inspection.generation;
             return Verdict::LookAgain;
         }
-        if found.pin == 0 {
+        if inspection.pin == 0 {
             return Verdict::TakeOver;
         }
-        let recent = self.sighting.filter(|sighting| read_at < sighting.at + PIN_TIMEOUT);
-        match self.sighting.filter(|sighting| sighting.pin == found.pin) {
+
+        let recent = self.sighting.filter(|sighting| read_at < sighting.seen_at + PIN_TIMEOUT);
+        match self.sighting.filter(|sighting| sighting.pin == inspection.pin) {
             Some(_) if recent.is_none() => Verdict::TakeOver,
-            Some(same) if same.is_renewal => Verdict::Refuse { is_news: false },
+            Some(sighting) if sighting.is_renewal => Verdict::Refuse { is_new_renewal: false },
             Some(_) => Verdict::LookAgain,
             None => {
-                let server = found.actual.server;
+                let server = inspection.actual.server;
                 let is_renewal = recent.is_some_and(|sighting| sighting.server == server);
-                self.sighting =
-                    Some(Sighting { pin: found.pin, server, at: Instant::now(), is_renewal });
-                if is_renewal { Verdict::Refuse { is_news: true } } else { Verdict::LookAgain }
+                self.sighting = Some(Sighting {
+                    pin: inspection.pin,
+                    server,
+                    seen_at: Instant::now(),
+                    is_renewal,
+                });
+                if is_renewal {
+                    Verdict::Refuse { is_new_renewal: true }
+                } else {
+                    Verdict::LookAgain
+                }
             }
         }
     }
@@ -130,7 +141,8 @@ pub(crate) async fn renew_pin(pool: &Arc<Pool>) -> StoreResult<()> {
         pool.affinity.is_balanced(),
         micros(RENEWAL_INTERVAL)
     ));
-    if !pool.write(update).await? && pool.affinity.is_balanced() {
+    let is_renewed = pool.write(update).await?;
+    if !is_renewed && pool.affinity.is_balanced() {
         // A store that has never had a quarantine lacks the row.
         let insert = Statement::new(format!(
             "INSERT IGNORE INTO {{p}}_record (id, kind, scope, name, revision, generation, announced) \

@@ -91,8 +91,8 @@ impl Server {
 
             // The uptime underflows if the clock is set back past the start time.
             let boot = row.number(0)?.wrapping_sub(uptime.number(1)?);
-            let remember = format!("SET @coordinator_boot = {boot}");
-            run(connection, Statement::new(remember)).await?;
+            let set_boot = format!("SET @coordinator_boot = {boot}");
+            run(connection, Statement::new(set_boot)).await?;
             if config.is_read_only {
                 run(connection, Statement::new(READ_ONLY)).await?;
             }
@@ -126,11 +126,14 @@ impl Server {
                 "a replica may be missing recent commits",
                 "stop the old primary or make it read-only before promoting a replica",
             );
+
         let binlog = self
             .sync_binlog
             .map_or("log_bin = OFF".to_owned(), |value| format!("sync_binlog = {value}"));
         let found = format!("innodb_flush_log_at_trx_commit = {}, {binlog}", self.flush_log);
-        if matches!((self.flush_log, self.sync_binlog), (1 | 3, None | Some(1))) {
+        let flushes_redo_log = matches!(self.flush_log, 1 | 3);
+        let syncs_any_binlog = matches!(self.sync_binlog, None | Some(1));
+        if flushes_redo_log && syncs_any_binlog {
             guarantees.given(Guarantee::SurvivesCrash, found)
         } else {
             let remedy = "set `innodb_flush_log_at_trx_commit = 1` and `sync_binlog = 1`";

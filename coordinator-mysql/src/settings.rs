@@ -5,13 +5,13 @@ use coordinator_core::{QuarantineStatus, StoreChange, StoreStatus};
 
 use crate::error::StoreResult;
 use crate::identity::EXTEND;
-use crate::inspection::{Known, PROMISE_ROW};
+use crate::inspection::{KnownState, PROMISE_ROW};
 use crate::records::Records;
 use crate::statement::{Statement, micros};
 
 pub(crate) async fn status(records: &Records) -> StoreResult<StoreStatus> {
     let known = records.identity.refresh().await?;
-    let left = known.quarantine_ends.since(known.checked_at);
+    let left = known.quarantine_ends.since(known.check_server_time);
     let mut status = StoreStatus::new(known.max_ttl);
     status.lossless = known.is_lossless;
     status.quarantine = (!left.is_zero()).then(|| QuarantineStatus::new(known.cause.0, left));
@@ -54,7 +54,7 @@ pub(crate) async fn change(records: &Records, change: StoreChange) -> StoreResul
     }
 }
 
-fn promise(known: Known, is_lossless: bool) -> Statement {
+fn promise(known: KnownState, is_lossless: bool) -> Statement {
     let generation = known.generation;
     let value = u8::from(is_lossless);
     Statement::new(format!(

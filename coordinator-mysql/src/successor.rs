@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use coordinator_core::{LOSSLESS_QUARANTINE, Moment, QuarantineCause};
 
-use crate::inspection::{Found, Known, Loss, QUARANTINE_ROW};
+use crate::inspection::{Inspection, KnownState, Loss, QUARANTINE_ROW};
 use crate::schema;
 use crate::statement::{Statement, micros};
 
 pub(crate) struct Successor<'a> {
-    found: &'a Found,
+    inspection: &'a Inspection,
     generation: u64,
     max_ttl: Duration,
     /// The length of the quarantine, which is zero if the store is trusted.
@@ -31,8 +31,8 @@ pub(crate) struct MaxTtls {
 
 impl<'a> Successor<'a> {
     pub(crate) fn new(
-        found: &'a Found,
-        known: Known,
+        inspection: &'a Inspection,
+        known: KnownState,
         MaxTtls { to_store: max_ttl, configured }: MaxTtls,
         loss: Loss,
     ) -> Self {
@@ -40,19 +40,23 @@ impl<'a> Successor<'a> {
         let mut quarantine = max_ttl.max(configured);
         let mut cause = loss.cause();
         let mut predecessor = 0;
-        if found.is_lossless && cause == QuarantineCause::ServerChanged && configured <= max_ttl {
+        if inspection.is_lossless
+            && cause == QuarantineCause::ServerChanged
+            && configured <= max_ttl
+        {
             quarantine = quarantine.min(LOSSLESS_QUARANTINE);
-            predecessor = found.generation;
+            predecessor = inspection.generation;
         }
         // A running quarantine is never shortened (I10).
-        if found.quarantine_left() > quarantine {
-            quarantine = found.quarantine_left();
-            cause = found.cause.0;
+        if inspection.quarantine_left() > quarantine {
+            quarantine = inspection.quarantine_left();
+            cause = inspection.cause.0;
         }
-        let last = found.generation.max(known.generation);
+
+        let last_generation = inspection.generation.max(known.generation);
         Self {
-            found,
-            generation: micros(found.now.as_duration()).max(last + 1),
+            inspection,
+            generation: micros(inspection.now.as_duration()).max(last_generation + 1),
             max_ttl,
             quarantine,
             cause,
@@ -80,13 +84,13 @@ impl<'a> Successor<'a> {
         self.with_quarantine_row(format!(
             "UPDATE {{p}}_identity SET {} WHERE generation = {} AND max_ttl = {} AND {{writable}}",
             assignments.join(", "),
-            self.found.generation,
-            micros(self.found.max_ttl),
+            self.inspection.generation,
+            micros(self.inspection.max_ttl),
         ))
     }
 
     fn columns(&self) -> [(&'static str, i64); 7] {
-        let Found { now, actual, .. } = *self.found;
+        let Inspection { now, actual, .. } = *self.inspection;
         let ends = if self.quarantine.is_zero() { Moment::ZERO } else { now + self.quarantine };
         [
             ("generation", self.generation),

@@ -10,7 +10,7 @@ const CA_HINT: &str = "`sslcert` is the client's certificate and needs a key; fo
 
 /// Returns the settings, and warns where they trust more than the `mysql` client would.
 pub(crate) fn settings(options: &MySqlConnectOptions, is_strict: bool) -> TlsSettings {
-    let [roots, certificate, key] = files(options);
+    let Files { roots, certificate, key } = files(options);
     let strictly = |problem, effect| strict_or_warn(is_strict, problem, effect);
     let mut mode = match options.get_ssl_mode() {
         MySqlSslMode::Disabled => TlsMode::Disable,
@@ -37,7 +37,11 @@ pub(crate) fn settings(options: &MySqlConnectOptions, is_strict: bool) -> TlsSet
         roots,
         keeps_system_roots: uses_roots && !strictly(problem, "trust only `ssl-ca`"),
         // As in the `mysql` client, one file can hold both the certificate and its key.
-        identity: certificate.clone().or(key.clone()).zip(key.or(certificate)),
+        identity: match (certificate, key) {
+            (Some(certificate), Some(key)) => Some((certificate, key)),
+            (Some(file), None) | (None, Some(file)) => Some((file.clone(), file)),
+            (None, None) => None,
+        },
         ..TlsSettings::default()
     }
 }
@@ -45,14 +49,14 @@ pub(crate) fn settings(options: &MySqlConnectOptions, is_strict: bool) -> TlsSet
 /// Adds a hint to a TLS failure if the client's certificate could be meant as the CA.
 pub(crate) fn with_ca_hint(options: &MySqlConnectOptions, reason: String) -> String {
     match files(options) {
-        [None, Some(_), None] => format!("{reason}; {CA_HINT}"),
+        Files { roots: None, certificate: Some(_), key: None } => format!("{reason}; {CA_HINT}"),
         _ => reason,
     }
 }
 
 /// Such a certificate only causes an error if the server offers TLS.
 pub(crate) async fn warn_about_keyless_certificate(options: &MySqlConnectOptions) {
-    if let [None, Some(TlsData::File(path)), None] = files(options)
+    if let Files { roots: None, certificate: Some(TlsData::File(path)), key: None } = files(options)
         && let Ok(text) = tokio::fs::read_to_string(path).await
         && !text.contains("PRIVATE KEY")
     {
@@ -60,17 +64,25 @@ pub(crate) async fn warn_about_keyless_certificate(options: &MySqlConnectOptions
     }
 }
 
+#[derive(Debug, PartialEq)]
+struct Files {
+    roots: Option<TlsData>,
+    certificate: Option<TlsData>,
+    key: Option<TlsData>,
+}
+
 /// sqlx has no getters for these settings, but includes them in its URL.
-fn files(options: &MySqlConnectOptions) -> [Option<TlsData>; 3] {
+fn files(options: &MySqlConnectOptions) -> Files {
     // `to_url_lossy` panics on a host or user name that would need escaping.
     let url = options.clone().host("host").username("user").to_url_lossy();
-    ["ssl-ca", "ssl-cert", "ssl-key"].map(|name| {
+    let file = |name: &str| {
         let (_, value) = url.query_pairs().find(|(key, _)| key == name)?;
         Some(match value.strip_prefix("file: ") {
             Some(path) => TlsData::File(path.into()),
             None => TlsData::Pem(value.into_owned()),
         })
-    })
+    };
+    Files { roots: file("ssl-ca"), certificate: file("ssl-cert"), key: file("ssl-key") }
 }
 
 #[cfg(test)]
@@ -87,7 +99,7 @@ mod tests {
             .ssl_client_key_from_pem("-----BEGIN\nA+b=\n");
         let ca = TlsData::File("/a b/ca+.pem".into());
         let key = TlsData::Pem("-----BEGIN\nA+b=\n".into());
-        assert_eq!(files(&options), [Some(ca), None, Some(key)]);
+        assert_eq!(files(&options), Files { roots: Some(ca), certificate: None, key: Some(key) });
     }
 
     /// A URL can't have this combination.

@@ -80,23 +80,29 @@ pub(super) const ALIASES: &[(&str, &str)] = &[
     ("allowCleartextPasswords", "enable-cleartext-plugin"),
 ];
 
-/// Boolean parameters, with the modes that `true` and `false` ask for.
-const SWITCHES: [(&str, TlsMode, TlsMode); 7] = [
-    ("useSSL", Require, Disable),
-    ("requireSSL", Require, Prefer),
-    ("ssl_disabled", Disable, Prefer),
-    ("ssl_check_hostname", VerifyFull, Require),
+/// A Boolean parameter, with the modes that `true` and `false` ask for.
+struct Switch {
+    name: &'static str,
+    on: TlsMode,
+    off: TlsMode,
+}
+
+const SWITCHES: [Switch; 7] = [
+    Switch { name: "useSSL", on: Require, off: Disable },
+    Switch { name: "requireSSL", on: Require, off: Prefer },
+    Switch { name: "ssl_disabled", on: Disable, off: Prefer },
+    Switch { name: "ssl_check_hostname", on: VerifyFull, off: Require },
     // `verify_ca` wouldn't do, because it accepts any public certificate.
-    ("ssl_verify_cert", VerifyFull, Prefer),
-    ("ssl_verify_identity", VerifyFull, Prefer),
-    ("verifyServerCertificate", VerifyFull, Prefer),
+    Switch { name: "ssl_verify_cert", on: VerifyFull, off: Prefer },
+    Switch { name: "ssl_verify_identity", on: VerifyFull, off: Prefer },
+    Switch { name: "verifyServerCertificate", on: VerifyFull, off: Prefer },
 ];
 
 /// Takes other libraries' TLS parameters, and returns the weakest mode that satisfies them all.
 pub(super) fn take_least_mode(query: &mut Query) -> UrlResult<Option<TlsMode>> {
     // In Python, naming a client certificate turns TLS on.
     let mut least = (query.has("ssl_cert") || query.has("ssl_key")).then_some(Require);
-    for (name, on, off) in SWITCHES {
+    for Switch { name, on, off } in SWITCHES {
         for parameter in query.take_all(&[name])? {
             least = least.max(Some(if bool::parse(&parameter)? { on } else { off }));
         }

@@ -65,8 +65,9 @@ impl Fencing<'_, '_> {
     async fn require_primary(&mut self, store: u64) -> Result<(), FenceError> {
         // A plain read would fix the snapshot before the previous owner's last commit.
         let select = select("{writable}", "{p}_alias WHERE store = ? LOCK IN SHARE MODE");
-        let is_writable = self.read(select.number(store)).await?;
-        if is_writable.ok_or_else(|| other_store(self.lease))? != "1" {
+        let writable =
+            self.read(select.number(store)).await?.ok_or_else(|| other_store(self.lease))?;
+        if writable != "1" {
             let reason = "the server is read-only; connect to the primary";
             return Err(self.failed(StoreError::unavailable(reason)));
         }
@@ -77,10 +78,10 @@ impl Fencing<'_, '_> {
         let select = select("number", "{p}_counter WHERE id = ? LOCK IN SHARE MODE")
             .bytes(Address::lease(&self.lease.key).id);
         let text = self.read(select).await?.ok_or_else(|| self.no_row())?;
-        let found = parse_token(&text).map_err(|error| self.failed(error))?;
-        match found.cmp(&self.lease.token) {
+        let stored_token = parse_token(&text).map_err(|error| self.failed(error))?;
+        match stored_token.cmp(&self.lease.token) {
             Ordering::Equal => Ok(()),
-            Ordering::Greater => Err(self.refused(found)),
+            Ordering::Greater => Err(self.refused(stored_token)),
             Ordering::Less => Err(self.no_row()),
         }
     }
@@ -90,12 +91,12 @@ impl Fencing<'_, '_> {
     async fn claim_shard(
         &mut self,
         assignment: &Address,
-        address: &Address,
+        checkpoint: &Address,
         save: Option<Position>,
     ) -> Result<Option<Position>, FenceError> {
-        self.write(insert_empty(address, 1)).await?;
+        self.write(insert_empty(checkpoint, 1)).await?;
         let columns = "CONCAT(announced, ':', COALESCE(HEX(body), ''))";
-        let statement = select(columns, "{p}_record WHERE id = ? FOR UPDATE").bytes(address.id);
+        let statement = select(columns, "{p}_record WHERE id = ? FOR UPDATE").bytes(checkpoint.id);
         let record = self.read(statement).await?.ok_or_else(|| self.no_row())?;
         let (announced, old) = parse_checkpoint(&record, self.lease.key.as_str())
             .map_err(|error| self.failed(error))?;
@@ -120,7 +121,7 @@ impl Fencing<'_, '_> {
         }
         if new != old {
             let sql = "UPDATE {p}_record SET revision = revision + 1, body = ? WHERE id = ?";
-            self.write(Statement::new(sql).bytes(new.to_bytes()).bytes(address.id)).await?;
+            self.write(Statement::new(sql).bytes(new.to_bytes()).bytes(checkpoint.id)).await?;
         }
         Ok(previous)
     }

@@ -7,7 +7,7 @@ use coordinator_backend_kit::Mutex;
 use tokio::time::Instant;
 
 /// Returning to a server within this time isn't a failover.
-const MEMORY: Duration = Duration::from_mins(1);
+const ALTERNATION_WINDOW: Duration = Duration::from_mins(1);
 /// After this many logins in a row to other servers, the wanted one counts as gone.
 const MAX_MISSES: u32 = 32;
 /// The same limit if logins haven't alternated lately, so that an old event can't delay a failover.
@@ -42,10 +42,15 @@ impl Affinity {
     /// Records a login, and returns whether to keep its connection.
     pub(super) fn admits(&self, server: u64) -> bool {
         let mut state = self.0.lock();
-        state.reached.retain(|_, at| at.elapsed() < MEMORY);
+        state.reached.retain(|_, at| at.elapsed() < ALTERNATION_WINDOW);
         let is_known = state.reached.insert(server, Instant::now()).is_some();
-        let has_returned = std::mem::replace(&mut state.latest, server) != server && is_known;
-        if has_returned && state.alternated_at.replace(Instant::now()).is_none() {
+        let has_returned = is_known && state.latest != server;
+        state.latest = server;
+        let has_begun_alternating = has_returned && state.alternated_at.is_none();
+        if has_returned {
+            state.alternated_at = Some(Instant::now());
+        }
+        if has_begun_alternating {
             tracing::warn!(
                 "connections to MySQL alternate between servers, so only those to one server are \
                  kept; make your load balancer use the other servers only for failover"
@@ -57,8 +62,9 @@ impl Affinity {
             return true;
         }
         state.misses += 1;
-        let is_steady = state.alternated_at.is_some_and(|at| at.elapsed() >= MEMORY);
-        if state.misses >= MAX_MISSES || (is_steady && state.misses >= MAX_MISSES_WHEN_STEADY) {
+        let is_steady = state.alternated_at.is_some_and(|at| at.elapsed() >= ALTERNATION_WINDOW);
+        let max_misses = if is_steady { MAX_MISSES_WHEN_STEADY } else { MAX_MISSES };
+        if state.misses >= max_misses {
             *state = State::default();
         }
         state.alternated_at.is_none()
@@ -75,7 +81,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_recent_alternation_delays_a_failover() {
-        for (age, expected) in [(Duration::ZERO, 32), (MEMORY, 4)] {
+        for (age, expected) in [(Duration::ZERO, 32), (ALTERNATION_WINDOW, 4)] {
             let affinity = Affinity::default();
             affinity.prefer(1);
             assert_eq!([1, 2, 1].map(|server| affinity.admits(server)), [true; 3]);

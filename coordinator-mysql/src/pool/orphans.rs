@@ -78,15 +78,16 @@ impl Pool {
 
     /// Frees the permits of the writes that have ended. Returns whether any is known to be running.
     async fn release_orphans(self: &Arc<Self>) -> bool {
-        let asked: BTreeSet<_> = self.orphans.sessions.lock().iter().map(|(id, _)| *id).collect();
-        if asked.is_empty() {
+        let probed_ids: BTreeSet<_> =
+            self.orphans.sessions.lock().iter().map(|(id, _)| *id).collect();
+        if probed_ids.is_empty() {
             return false;
         }
-        let Ok(running) = self.find_running(&asked).await else {
+        let Ok(running) = self.find_running(&probed_ids).await else {
             return false;
         };
         let mut sessions = self.orphans.sessions.lock();
-        sessions.retain(|(id, _)| running.contains(id) || !asked.contains(id));
+        sessions.retain(|(id, _)| running.contains(id) || !probed_ids.contains(id));
         !running.is_empty()
     }
 }

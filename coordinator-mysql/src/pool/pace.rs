@@ -10,19 +10,19 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// An upper bound on the round trips of a login, including TLS.
 const LOGIN_ROUND_TRIPS: u32 = 10;
 
-/// How often a pool that hears nothing closes a connection to make room for a new one.
+/// How often a pool that gets no responses closes a connection to make room for a new one.
 const GIVE_UP_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct Pace {
     state: Mutex<State>,
     /// When a connection attempt was last replaced.
-    redialed: tokio::sync::Mutex<Option<Instant>>,
+    redialed_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
 struct State {
-    heard_at: Option<Instant>,
+    last_response_at: Option<Instant>,
     /// The duration of the latest read, which unlike a write doesn't wait for the disk.
     round_trip: Duration,
     patience: Patience,
@@ -33,12 +33,12 @@ impl Pace {
     pub(super) fn record(&self, sent_at: Instant, is_read: bool) {
         let mut state = self.state.lock();
         let now = Instant::now();
-        let took = now - sent_at;
-        state.heard_at = Some(now);
+        let latency = now - sent_at;
+        state.last_response_at = Some(now);
         if is_read {
-            state.round_trip = took;
+            state.round_trip = latency;
         }
-        state.patience.record(took);
+        state.patience.record(latency);
     }
 
     pub(super) fn round_trip(&self) -> Duration {
@@ -66,18 +66,19 @@ impl Pace {
     /// Like [`Self::until_login_is_overdue`], but lets only one caller return per interval.
     pub(super) async fn until_redial(&self) {
         let interval = self.until_login_is_overdue().await;
-        let mut redialed = self.redialed.lock().await;
-        if let Some(last) = *redialed {
-            sleep_until(last + interval).await;
+        let mut redialed_at = self.redialed_at.lock().await;
+        if let Some(previous) = *redialed_at {
+            sleep_until(previous + interval).await;
         }
-        *redialed = Some(Instant::now());
+        *redialed_at = Some(Instant::now());
     }
 
     /// Returns whether an overdue statement may close its connection. A server that has just become
     /// slow thus loses only one.
     pub(super) fn may_give_up(&self) -> bool {
         let mut state = self.state.lock();
-        let is_due = |at: Instant| state.heard_at > Some(at) || at.elapsed() >= GIVE_UP_INTERVAL;
+        let is_due =
+            |at: Instant| state.last_response_at > Some(at) || at.elapsed() >= GIVE_UP_INTERVAL;
         let is_allowed = state.gave_up_at.is_none_or(is_due);
         if is_allowed {
             state.gave_up_at = Some(Instant::now());
@@ -94,7 +95,7 @@ impl Pace {
         // The server may count each abandoned attempt against `max_connect_errors`.
         let redial = Redial::default().costly().at_least(state.round_trip * LOGIN_ROUND_TRIPS);
         // An attempt ends when the next one starts, so each needs as long as a first attempt.
-        let outage = state.heard_at?.elapsed();
+        let outage = state.last_response_at?.elapsed();
         Some(redial.interval(Some(outage)).max(redial.interval(None)))
     }
 }

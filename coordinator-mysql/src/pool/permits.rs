@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::Access;
+
 tokio::task_local! {
     static PRIORITY: Priority;
 }
@@ -75,7 +77,8 @@ impl Limits {
     }
 
     /// Routine statements queue for their own permits first, so few are ever ahead of an urgent one.
-    pub(super) async fn acquire(&self, priority: Priority, is_write: bool) -> Permits {
+    pub(super) async fn acquire(&self, priority: Priority, access: Access) -> Permits {
+        let is_write = access == Access::Write;
         let is_routine = matches!(priority, Priority::Routine | Priority::Slow);
         let is_slow = matches!(priority, Priority::Slow | Priority::Blocked);
         let routine = [
@@ -83,18 +86,20 @@ impl Limits {
             acquire_if(is_routine && is_write, &self.routine_writes).await,
             acquire_if(is_routine, &self.routine).await,
         ];
-        let session =
-            [acquire_if(is_write, &self.writes).await, acquire_if(true, &self.connections).await];
+        let session = [
+            acquire_if(is_write, &self.writes).await,
+            self.connections.clone().acquire_owned().await.ok(),
+        ];
         Permits { session: Arc::new(session), is_extra: false, _routine: routine }
     }
 
     /// Admits a read that asks about unanswered writes, so it must never wait for them.
     pub(super) async fn acquire_for_probe(&self) -> Permits {
         if self.connections_without_writes() > 0 {
-            return self.acquire(Priority::Urgent, false).await;
+            return self.acquire(Priority::Urgent, Access::Read).await;
         }
         Permits {
-            session: Arc::new([None, acquire_if(true, &self.extra).await]),
+            session: Arc::new([None, self.extra.clone().acquire_owned().await.ok()]),
             is_extra: true,
             _routine: [None, None, None],
         }
@@ -123,12 +128,13 @@ mod tests {
     fn blocked_writes_leave_room_for_reads_and_renewals() {
         for max_connections in [2, 4] {
             let limits = Limits::new(max_connections);
-            let admit = |priority, is_write| limits.acquire(priority, is_write).now_or_never();
-            let blocked: Vec<_> = std::iter::from_fn(|| admit(Priority::Blocked, true)).collect();
+            let admit = |priority, access| limits.acquire(priority, access).now_or_never();
+            let blocked: Vec<_> =
+                std::iter::from_fn(|| admit(Priority::Blocked, Access::Write)).collect();
             assert!(!blocked.is_empty());
-            assert!(admit(Priority::Routine, false).is_some());
-            assert!(admit(Priority::Routine, true).is_some());
-            assert!(admit(Priority::Urgent, true).is_some());
+            assert!(admit(Priority::Routine, Access::Read).is_some());
+            assert!(admit(Priority::Routine, Access::Write).is_some());
+            assert!(admit(Priority::Urgent, Access::Write).is_some());
         }
     }
 }

@@ -57,7 +57,7 @@ impl Pool {
         access: Access,
     ) -> Result<Session, ConnectError> {
         let attempt = || self.connector.log_in(credentials.clone());
-        let _patient = loop {
+        let _patient_permit = loop {
             if let Ok(permit) = self.patient_login.try_acquire() {
                 break permit;
             }
@@ -68,7 +68,7 @@ impl Pool {
             }
         };
 
-        let others = async {
+        let extra_attempts = async {
             self.pace.until_redial().await;
             loop {
                 let Some(_permit) = self.spare_permit(1) else {
@@ -82,7 +82,7 @@ impl Pool {
                 }
             }
         };
-        let patient = async {
+        let patient_attempt = async {
             let mut intervals = 1;
             loop {
                 tokio::select! {
@@ -96,8 +96,8 @@ impl Pool {
 
         tokio::select! {
             biased;
-            session = patient => session,
-            session = others => session,
+            session = patient_attempt => session,
+            session = extra_attempts => session,
         }
     }
 
@@ -183,7 +183,7 @@ impl Pool {
                 access: Access::Read,
                 permits: self.limits.acquire_for_probe().await,
             };
-            let (rows, _) = self.spawn(request).await?;
+            let rows = self.spawn(request).await?.rows;
             rows.iter().map(|row| row.number(0)).collect()
         })
     }
@@ -202,12 +202,12 @@ impl Pool {
 
     /// Takes an idle connection that has responded since `time`.
     fn take_used_since(&self, time: Instant) -> Option<Session> {
-        let (session, _) = self.idle.lock().pop_back_if(|(_, used_at)| *used_at > time)?;
-        Some(session)
+        let entry = self.idle.lock().pop_back_if(|entry| entry.used_at > time)?;
+        Some(entry.session)
     }
 
     /// Whatever silenced one connection has probably silenced the idle ones too.
     fn discard_unused_since(&self, time: Instant) {
-        self.idle.lock().retain(|(_, used_at)| *used_at > time);
+        self.idle.lock().retain(|entry| entry.used_at > time);
     }
 }

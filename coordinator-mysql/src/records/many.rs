@@ -177,12 +177,12 @@ async fn find_replaced(
          FROM {rows} v STRAIGHT_JOIN {{p}}_record r FORCE INDEX (PRIMARY) ON r.id = v.id \
          FOR UPDATE SKIP LOCKED"
     ));
-    let mut found = Vec::new();
+    let mut unlocked = Vec::new();
     for row in pool.read(select).await? {
         let position = row.number(0)?.try_into().map_err(StoreError::rejected)?;
-        found.push(UnlockedRow { position, is_replaced: row.number(1)? == 1 });
+        unlocked.push(UnlockedRow { position, is_replaced: row.number(1)? == 1 });
     }
-    Ok(found)
+    Ok(unlocked)
 }
 
 /// Builds a derived table from rows of literals. MySQL and MariaDB disagree on the syntax of

@@ -39,8 +39,12 @@ pub(super) async fn relay(
     if !uses_tls && settings.tls.mode != TlsMode::Prefer {
         return Err(sqlx::Error::Tls("server does not support TLS".into()));
     }
-    let without = |plugin| greeting.payload.strip_suffix(plugin);
-    if let Some(start) = without(SHA256_PLUGIN).or(without(CLEARTEXT_PLUGIN).filter(|_| uses_tls)) {
+
+    let before_plugin = match greeting.payload.strip_suffix(SHA256_PLUGIN) {
+        None if uses_tls => greeting.payload.strip_suffix(CLEARTEXT_PLUGIN),
+        start => start,
+    };
+    if let Some(start) = before_plugin {
         // sqlx can't respond to these without TLS. The server switches back if needed.
         greeting.payload = [start, b"mysql_native_password\0"].concat();
     }

@@ -74,7 +74,8 @@ impl<'a> Settings<'a> {
 /// Finds `tls_sni_servername`, which sqlx has had since 0.9.1. Quotes in other values are escaped.
 fn server_name(debug: &str) -> Option<String> {
     let (_, rest) = debug.split_once(r#"tls_sni_servername: Some(""#)?;
-    Some(rest.split_once('"')?.0.to_owned())
+    let (name, _) = rest.split_once('"')?;
+    Some(name.to_owned())
 }
 
 #[cfg(test)]
