@@ -161,9 +161,9 @@ impl Bus {
         let pending = self.open().and_then(|shared| {
             topic.check()?;
             let wire = shared.wire_topic(topic);
-            shared.begin(wire, message.encode()?)
+            shared.begin_publish(wire, message.encode()?)
         });
-        finish(pending, topic.untyped())
+        finish_publish(pending, topic.untyped())
     }
 
     /// Returns a builder for a subscription to `topic`. Await it to subscribe.
@@ -191,8 +191,8 @@ impl Bus {
         topic: &Topic,
         payload: Bytes,
     ) -> impl Future<Output = Result<(), BusError>> + Send + use<> {
-        let pending = self.open().and_then(|shared| shared.begin(topic.clone(), payload));
-        finish(pending, topic.clone())
+        let pending = self.open().and_then(|shared| shared.begin_publish(topic.clone(), payload));
+        finish_publish(pending, topic.clone())
     }
 
     /// Subscribes to internal messages. `topic` must be the full wire name.
@@ -221,15 +221,18 @@ fn into_cause(error: BusError) -> BoxError {
 /// The result of the synchronous half of a publish.
 enum PendingPublish {
     Queued(PublishReceipt),
-    Waiting(Arc<Inner>, Entry),
+    Waiting { shared: Arc<Inner>, entry: Entry },
 }
 
 /// Runs the asynchronous half of a publish.
-async fn finish(pending: Result<PendingPublish, BoxError>, topic: Topic) -> Result<(), BusError> {
+async fn finish_publish(
+    pending: Result<PendingPublish, BoxError>,
+    topic: Topic,
+) -> Result<(), BusError> {
     let failed = |error: StoreError| error.into_bus_error("publish to", &topic);
     let receipt = match pending {
         Ok(PendingPublish::Queued(receipt)) => receipt,
-        Ok(PendingPublish::Waiting(shared, entry)) => {
+        Ok(PendingPublish::Waiting { shared, entry }) => {
             shared.outgoing.reserve(&entry).await.map_err(failed)?;
             shared
                 .outgoing
@@ -289,7 +292,11 @@ impl Inner {
         wire
     }
 
-    fn begin(self: &Arc<Self>, topic: Topic, payload: Bytes) -> Result<PendingPublish, BoxError> {
+    fn begin_publish(
+        self: &Arc<Self>,
+        topic: Topic,
+        payload: Bytes,
+    ) -> Result<PendingPublish, BoxError> {
         let given = payload.len();
         if let Some(allowed) = self.payload_limit
             && given > allowed
@@ -298,7 +305,7 @@ impl Inner {
         }
         let entry = Entry { topic, payload };
         if !self.outgoing.try_reserve(&entry)? {
-            return Ok(PendingPublish::Waiting(self.clone(), entry));
+            return Ok(PendingPublish::Waiting { shared: self.clone(), entry });
         }
         let receipt = self.outgoing.push(|| self.context.steady(), entry)?;
         Ok(PendingPublish::Queued(receipt))
@@ -338,13 +345,14 @@ impl Inner {
     /// Detaches a subscriber's queue, and stops the feed if that was its last subscriber.
     fn leave_feed(&self, feed: &Arc<TopicFeed>, queue: &Arc<Queue>) {
         let mut feeds = self.feeds.lock();
-        if !feed.detach(queue) {
+        let was_last_subscriber = feed.detach(queue);
+        if !was_last_subscriber {
             return;
         }
         feed.end();
         feeds.dedicated.retain(|other| !Arc::ptr_eq(other, feed));
         // If this feed was rejected, a newer one may have replaced it.
-        if feeds.shared.get(&feed.topic).is_some_and(|ours| Arc::ptr_eq(ours, feed)) {
+        if feeds.shared.get(&feed.topic).is_some_and(|current| Arc::ptr_eq(current, feed)) {
             feeds.shared.remove(&feed.topic);
         }
     }

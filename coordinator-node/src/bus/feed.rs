@@ -91,16 +91,16 @@ impl TopicFeed {
     }
 
     /// Waits until the feed is live. Returns whether it had to wait.
-    pub(super) async fn live(&self) -> Result<bool, StoreError> {
+    pub(super) async fn wait_until_live(&self) -> Result<bool, StoreError> {
         let mut status = self.status.subscribe();
         let waited = !matches!(*status.borrow(), Status::Live);
-        let completion = status.wait_for(|status| !matches!(status, Status::Down(_)));
-        let completion = match timeout(LIVE_TIMEOUT, completion).await {
-            Ok(Ok(completion)) => completion.clone(),
+        let settled = status.wait_for(|status| !matches!(status, Status::Down(_)));
+        let outcome = match timeout(LIVE_TIMEOUT, settled).await {
+            Ok(Ok(status)) => status.clone(),
             // `self` owns the sender, so the channel can't be closed.
             Ok(Err(_)) | Err(_) => self.status.borrow().clone(),
         };
-        match completion {
+        match outcome {
             Status::Live => Ok(waited),
             Status::Rejected(failure) | Status::Down(Some(failure)) => Err(failure),
             Status::Down(None) => Err(StoreError::unavailable(NotLive)),
@@ -241,7 +241,7 @@ impl Reader {
 
         self.backoff.reset();
         self.recovery.succeeded();
-        self.live();
+        self.mark_live();
         info!(group = %self.context.group, topic = %self.shared.topic, "subscribed");
         while self.read_chunk(&mut *feed).await {}
         info!(group = %self.context.group, topic = %self.shared.topic, "subscription closed; resubscribing");
@@ -264,7 +264,7 @@ impl Reader {
 
     /// Marks the feed as live. From here on, every message is either delivered or reported as a
     /// gap.
-    fn live(&mut self) {
+    fn mark_live(&mut self) {
         let gap = self.gaps.opened(self.context.steady());
         self.deliver(gap.into_iter().collect());
         self.shared.status.send_replace(Status::Live);
@@ -300,7 +300,7 @@ impl Reader {
                     break;
                 }
             }
-            bytes += events.get(counted..).map_or(0, total);
+            bytes += events.get(counted..).map_or(0, total_bytes);
             counted = events.len();
             if counted >= room || bytes >= CHUNK_BYTES {
                 break;
@@ -348,7 +348,7 @@ impl Drop for Reader {
     }
 }
 
-fn total(events: &[Event]) -> usize {
+fn total_bytes(events: &[Event]) -> usize {
     events.iter().map(Event::bytes).sum()
 }
 
@@ -368,8 +368,8 @@ struct GapDetector {
 impl GapDetector {
     /// Records that the feed was opened, and returns a gap if messages may have been missed.
     fn opened(&mut self, now: Moment) -> Option<Event> {
-        let again = std::mem::replace(&mut self.was_live, true);
-        if !again {
+        if !self.was_live {
+            self.was_live = true;
             self.receiver = Receiver::new(now);
             return None;
         }
@@ -385,32 +385,32 @@ impl GapDetector {
         !self.durable || self.receiver.streams() > 0
     }
 
-    fn process(&mut self, now: Moment, event: FeedEvent, to: &mut Vec<Event>) {
+    fn process(&mut self, now: Moment, event: FeedEvent, events: &mut Vec<Event>) {
         match event {
             FeedEvent::Frame { frame, cursor: Some(cursor) } => {
                 // A best-effort bus can receive durable messages, but can't resume from their
                 // cursors.
                 let cursor = self.durable.then_some(cursor);
                 self.cursor.clone_from(&cursor);
-                to.push(self.message(frame, cursor));
+                events.push(self.message(frame, cursor));
             }
             FeedEvent::Frame { frame, cursor: None } => match self.receiver.accept(now, &frame) {
-                Receipt::Deliver => to.push(self.message(frame, None)),
+                Receipt::Deliver => events.push(self.message(frame, None)),
                 Receipt::DeliverAfter(gap) => {
-                    to.push(Event::Gap(Box::new(gap)));
-                    to.push(self.message(frame, None));
+                    events.push(Event::Gap(Box::new(gap)));
+                    events.push(self.message(frame, None));
                 }
-                Receipt::Missing(gap) => to.push(Event::Gap(Box::new(gap))),
+                Receipt::Missing(gap) => events.push(Event::Gap(Box::new(gap))),
                 Receipt::Nothing => {}
             },
             FeedEvent::Gap(gap) => {
-                let of_log = matches!(gap.cause, GapCause::Retention | GapCause::LogReset);
-                let gap = if of_log || !self.checks_sequence() {
+                let is_gap_in_log = matches!(gap.cause, GapCause::Retention | GapCause::LogReset);
+                let gap = if is_gap_in_log || !self.checks_sequence() {
                     gap
                 } else {
                     self.receiver.dropped(gap)
                 };
-                to.push(Event::Gap(Box::new(gap)));
+                events.push(Event::Gap(Box::new(gap)));
             }
             FeedEvent::Malformed(bad) => {
                 if self.durable
@@ -418,13 +418,13 @@ impl GapDetector {
                 {
                     self.cursor = Some(cursor.clone());
                 }
-                to.push(Event::Malformed(Box::new(bad)));
+                events.push(Event::Malformed(Box::new(bad)));
             }
             FeedEvent::Disconnected => {}
             FeedEvent::Connected if !self.checks_sequence() => {}
             FeedEvent::Connected => {
                 let gap = self.receiver.connected(now);
-                to.push(Event::Gap(Box::new(gap)));
+                events.push(Event::Gap(Box::new(gap)));
             }
         }
     }

@@ -259,7 +259,7 @@ impl PublishReceipt {
         match self.outcome.wait().await {
             Outcome::Sent => Ok(()),
             Outcome::Unknown => Err(StoreError::indeterminate(ShutDown)),
-            Outcome::Mixed(each) => match each.get(self.index) {
+            Outcome::Mixed(failures) => match failures.get(self.index) {
                 Some(Some(failure)) => Err(failure.clone()),
                 Some(None) | None => Ok(()),
             },
@@ -275,7 +275,7 @@ pub(super) struct Flusher {
     publisher: Publisher,
     /// Disabled on a durable bus, which detects its own gaps (U11). Beacons would only bloat its
     /// log.
-    beacons: bool,
+    sends_beacons: bool,
     random: StdRng,
 }
 
@@ -287,7 +287,7 @@ impl Flusher {
     ) -> Self {
         Self {
             publisher: Publisher::new(context.member_id.clone(), context.instance),
-            beacons: !bus.capabilities().durable,
+            sends_beacons: !bus.capabilities().durable,
             random: context.fork_random(),
             context,
             bus,
@@ -309,7 +309,7 @@ impl Flusher {
         loop {
             // More messages on the same stream don't change the deadline, so reuse the timer.
             let deadline = self.beacon_deadline();
-            let mut is_due = pin!(context.clock.sleep_until_steady(deadline));
+            let mut beacon_timer = pin!(context.clock.sleep_until_steady(deadline));
             while self.beacon_deadline() == deadline {
                 match self.outgoing.next() {
                     Next::Batch(batch) => self.send_batch(batch).await,
@@ -317,7 +317,7 @@ impl Flusher {
                     Next::Idle => tokio::select! {
                         biased;
                         () = self.outgoing.arrived.notified() => {}
-                        () = &mut is_due => {
+                        () = &mut beacon_timer => {
                             let beacons = self.due_beacons(context.steady());
                             self.send_beacons(beacons).await;
                             break;
@@ -329,7 +329,7 @@ impl Flusher {
     }
 
     fn beacon_deadline(&self) -> Option<Moment> {
-        if self.beacons { self.publisher.deadline() } else { None }
+        if self.sends_beacons { self.publisher.deadline() } else { None }
     }
 
     fn due_beacons(&mut self, now: Moment) -> Vec<Frame> {
@@ -364,7 +364,7 @@ impl Flusher {
     fn report(&self, count: usize, outcome: &Outcome, began: Moment) {
         let failed = match outcome {
             Outcome::Sent => 0,
-            Outcome::Mixed(each) => each.iter().filter(|failure| failure.is_some()).count(),
+            Outcome::Mixed(failures) => failures.iter().filter(|failure| failure.is_some()).count(),
             Outcome::Unknown => count,
         };
         let sent = (count - failed) as u64;
@@ -408,11 +408,11 @@ impl Flusher {
         &mut self,
         frames: &[Frame],
         messages: usize,
-        batch: &Retry,
+        batch_retry: &Retry,
     ) -> Outcome {
         let mut failures = Vec::with_capacity(messages);
         for (index, frame) in frames.iter().enumerate() {
-            let mut retry = batch.split();
+            let mut retry = batch_retry.split();
             let failure = match self.attempts(std::slice::from_ref(frame), &mut retry).await {
                 Ok(()) => None,
                 Err(Ended::Failed(failure)) => Some(failure),
@@ -465,12 +465,13 @@ impl Flusher {
 
     /// Calls the backend once. A timeout or panic counts as an unknown outcome.
     async fn attempt(&self, frames: &[Frame], deadline: Moment) -> Result<(), BusError> {
-        let left = deadline.since(self.context.steady());
-        let within = (left / 2).max(MIN_ATTEMPT_TIMEOUT);
-        let response = call_within(within, self.bus.publish(frames)).await.unwrap_or_else(|why| {
-            let topic = frames.first().map_or(Topic::new("*"), |frame| frame.topic.clone());
-            Err(BusError::indeterminate("publish to", topic, why))
-        });
+        let time_left = deadline.since(self.context.steady());
+        let time_limit = (time_left / 2).max(MIN_ATTEMPT_TIMEOUT);
+        let response =
+            call_within(time_limit, self.bus.publish(frames)).await.unwrap_or_else(|why| {
+                let topic = frames.first().map_or(Topic::new("*"), |frame| frame.topic.clone());
+                Err(BusError::indeterminate("publish to", topic, why))
+            });
         self.context.logins.observe(Request::Publish, &response);
         response
     }
@@ -490,8 +491,8 @@ impl Flusher {
             // A retry would be rejected too.
             ErrorKind::Rejected => {}
             ErrorKind::Unavailable | ErrorKind::Indeterminate | ErrorKind::Quarantined { .. } => {
-                let again = self.context.steady() + BEACON_RETRY;
-                self.publisher.remind(again, &beacons);
+                let retry_at = self.context.steady() + BEACON_RETRY;
+                self.publisher.remind(retry_at, &beacons);
             }
         }
     }
@@ -499,7 +500,7 @@ impl Flusher {
     /// Sends each stream's final sequence number, so that subscribers can detect messages lost just
     /// before shutdown.
     async fn send_last_beacons(&mut self) {
-        if self.beacons {
+        if self.sends_beacons {
             let last_beacons = self.publisher.retire(self.context.steady());
             self.send_beacons(last_beacons).await;
         }

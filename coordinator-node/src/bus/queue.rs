@@ -125,7 +125,7 @@ impl Chunk {
 #[derive(Debug)]
 pub(super) enum Item {
     /// A range of events within a chunk.
-    Events(Arc<Chunk>, Range<usize>),
+    Events { chunk: Arc<Chunk>, range: Range<usize> },
     /// The number of messages dropped, if known.
     Slow(Option<u64>),
 }
@@ -156,7 +156,7 @@ impl Limit {
         let fits = match self {
             Self::Bytes if messages <= FREE_MESSAGES => bytes <= QUEUE_BYTES,
             Self::Bytes => bytes + messages * MESSAGE_OVERHEAD <= QUEUE_BYTES,
-            Self::Messages(most) => messages <= most && bytes <= QUEUE_BYTES,
+            Self::Messages(capacity) => messages <= capacity && bytes <= QUEUE_BYTES,
         };
         fits || messages <= 1
     }
@@ -167,7 +167,9 @@ impl Limit {
             Self::Bytes => {
                 QUEUE_BYTES.saturating_sub(bytes + messages * MESSAGE_OVERHEAD) / MESSAGE_OVERHEAD
             }
-            Self::Messages(most) if bytes < QUEUE_BYTES => most.max(1).saturating_sub(messages),
+            Self::Messages(capacity) if bytes < QUEUE_BYTES => {
+                capacity.max(1).saturating_sub(messages)
+            }
             Self::Messages(_) => 0,
         }
     }
@@ -211,9 +213,9 @@ impl Queue {
             if self.backpressure { chunk.len() } else { state.prefix_that_fits(chunk, self.limit) };
         if self.limit == Limit::Bytes && state.messages >= MAX_UNCOPIED && queued > 0 {
             let copies = chunk.events.iter().take(queued).map(Event::copied).collect();
-            state.take_prefix(&Chunk::new(copies), queued);
+            state.push_prefix(&Chunk::new(copies), queued);
         } else {
-            state.take_prefix(chunk, queued);
+            state.push_prefix(chunk, queued);
         }
         let dropped = chunk.events.get(queued..).unwrap_or_default();
         if !dropped.is_empty() {
@@ -238,9 +240,9 @@ impl Queue {
             state.waker = Some(cx.waker().clone());
             return Poll::Pending;
         };
-        if let Item::Events(chunk, range) = &item {
+        if let Item::Events { chunk, range } = &item {
             state.messages -= range.len();
-            state.bytes -= bytes(chunk, range);
+            state.bytes -= payload_bytes(chunk, range);
         }
         drop(state);
         self.drained.notify_one();
@@ -286,11 +288,11 @@ impl Queue {
 }
 
 impl State {
-    fn take_prefix(&mut self, chunk: &Arc<Chunk>, count: usize) {
+    fn push_prefix(&mut self, chunk: &Arc<Chunk>, count: usize) {
         if count > 0 {
             self.messages += count;
-            self.bytes += bytes(chunk, &(0..count));
-            self.items.push_back(Item::Events(chunk.clone(), 0..count));
+            self.bytes += payload_bytes(chunk, &(0..count));
+            self.items.push_back(Item::Events { chunk: chunk.clone(), range: 0..count });
         }
     }
 
@@ -312,22 +314,22 @@ impl State {
     }
 
     fn drop_newest(&mut self, dropped: &[Event]) {
-        let missing = dropped.iter().map(Event::message_count).fold(Some(0_u64), add);
+        let missing = dropped.iter().map(Event::message_count).fold(Some(0_u64), add_counts);
         match self.items.back_mut() {
-            Some(Item::Slow(before)) => *before = add(*before, missing),
-            Some(Item::Events(..)) | None if missing != Some(0) => {
+            Some(Item::Slow(total)) => *total = add_counts(*total, missing),
+            Some(Item::Events { .. }) | None if missing != Some(0) => {
                 self.items.push_back(Item::Slow(missing));
             }
-            Some(Item::Events(..)) | None => {}
+            Some(Item::Events { .. }) | None => {}
         }
     }
 }
 
-fn add(a: Option<u64>, b: Option<u64>) -> Option<u64> {
+fn add_counts(a: Option<u64>, b: Option<u64>) -> Option<u64> {
     Some(a?.saturating_add(b?))
 }
 
-fn bytes(chunk: &Chunk, range: &Range<usize>) -> usize {
+fn payload_bytes(chunk: &Chunk, range: &Range<usize>) -> usize {
     if *range == (0..chunk.len()) {
         return chunk.bytes;
     }
@@ -357,7 +359,7 @@ mod tests {
         let (mut came, mut missing) = (0, Vec::new());
         while let Poll::Ready(Some(item)) = queue.poll_pop(&mut cx) {
             match item {
-                Item::Events(_, range) => came += range.len(),
+                Item::Events { range, .. } => came += range.len(),
                 Item::Slow(count) => missing.push(count),
             }
         }

@@ -107,7 +107,7 @@ impl<T: Payload> Subscribe<T> {
         let subscription =
             Subscription { bus, feed, queue, current_chunk: None, topic: self.topic, origin: None };
 
-        match subscription.feed.live().await {
+        match subscription.feed.wait_until_live().await {
             Ok(waited) => {
                 if waited && subscription.feed.is_shared() {
                     // Discard anything queued before the feed went live, including reconnect gaps
@@ -240,17 +240,17 @@ impl<T: Payload> Subscription<T> {
                 return Poll::Ready(Some(incoming));
             }
             // Don't let a busy subscriber starve other tasks.
-            let turn = ready!(poll_proceed(cx));
+            let budget = ready!(poll_proceed(cx));
             match ready!(self.queue.poll_pop(cx)) {
-                Some(Item::Events(chunk, range)) => self.current_chunk = Some((chunk, range)),
+                Some(Item::Events { chunk, range }) => self.current_chunk = Some((chunk, range)),
                 Some(Item::Slow(missing)) => {
-                    turn.made_progress();
-                    let gap = Event::Gap(Box::new(self.slow(missing)));
+                    budget.made_progress();
+                    let gap = Event::Gap(Box::new(self.slow_gap(missing)));
                     return Poll::Ready(Some(convert(&self.topic, &mut self.origin, &gap)));
                 }
                 None => return Poll::Ready(None),
             }
-            turn.made_progress();
+            budget.made_progress();
         }
     }
 
@@ -267,7 +267,7 @@ impl<T: Payload> Subscription<T> {
         None
     }
 
-    fn slow(&self, missing: Option<u64>) -> Gap {
+    fn slow_gap(&self, missing: Option<u64>) -> Gap {
         let mut gap = Gap::new(GapCause::Slow);
         gap.topic = Some(self.topic.untyped());
         gap.missing = missing;
@@ -279,14 +279,14 @@ impl<T: Payload> Subscription<T> {
 /// subscribers (B11).
 pub(super) fn decode<T: Payload>(
     topic: &Topic<T>,
-    known: &mut Option<MemberId>,
+    cached_origin: &mut Option<MemberId>,
     event: &Event,
 ) -> Incoming<T> {
     match event {
         Event::Message { origin, cursor, payload, own: _ } => match T::decode(payload.clone()) {
             Ok(payload) => Incoming::Message(Message {
                 topic: topic.clone(),
-                origin: copy_of(origin, known),
+                origin: copy_of(origin, cached_origin),
                 cursor: cursor.clone(),
                 payload,
             }),
@@ -333,9 +333,9 @@ impl<T> Drop for Subscription<T> {
 }
 
 /// Clones the subscriber's private copy of `origin`, refreshing it if necessary.
-fn copy_of(origin: &MemberId, known: &mut Option<MemberId>) -> MemberId {
-    match known {
-        Some(known) if known == origin => known.clone(),
-        _ => known.insert(MemberId::from(origin.as_str())).clone(),
+fn copy_of(origin: &MemberId, cached_origin: &mut Option<MemberId>) -> MemberId {
+    match cached_origin {
+        Some(cached) if cached == origin => cached.clone(),
+        _ => cached_origin.insert(MemberId::from(origin.as_str())).clone(),
     }
 }

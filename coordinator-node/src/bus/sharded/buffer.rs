@@ -94,7 +94,9 @@ impl Buffer {
     pub(super) fn push(&mut self, entry: Entry) {
         let number = self.end();
         let is_reset = matches!(&entry.event, Event::Gap(gap) if gap.cause == GapCause::LogReset);
-        self.has_rewound |= is_reset && number > 0;
+        if is_reset && number > 0 {
+            self.has_rewound = true;
+        }
         if let Some(cursor) = entry.event.cursor() {
             self.tip = Position::after(cursor);
             self.by_position.insert(self.tip.clone(), number + 1);
@@ -126,8 +128,11 @@ impl Buffer {
         if self.has_rewound {
             return None;
         }
-        let at_origin = self.starts_at_origin && *position == self.origin;
-        self.by_position.get(position).copied().or(at_origin.then_some(self.first))
+        if let Some(number) = self.by_position.get(position) {
+            return Some(*number);
+        }
+        let is_at_origin = self.starts_at_origin && *position == self.origin;
+        is_at_origin.then_some(self.first)
     }
 
     /// Returns the first event for `shard` whose number is at least `from`.

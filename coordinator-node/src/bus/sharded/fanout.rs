@@ -22,13 +22,16 @@ const MAX_EVENTS: usize = 16_384;
 const MAX_BYTES: usize = 16 * 1024 * 1024;
 
 /// How long a shard may hold up a lane, in total since it was last caught up.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const MAX_HOLDUP: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LaneId(u64);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ReaderId(ShardId, u64);
+pub(super) struct ReaderId {
+    shard: ShardId,
+    serial: u64,
+}
 
 struct Lane {
     buffer: Buffer,
@@ -48,13 +51,16 @@ enum Place {
     Waiting(Position),
     /// The reader has left its lane, and looks for another when it is next polled.
     Detached(Position),
-    Failed(Position, StoreError),
+    Failed {
+        position: Position,
+        error: StoreError,
+    },
 }
 
 struct Reader {
     place: Place,
     /// A gap to report before anything else.
-    missed: Option<Gap>,
+    pending_gap: Option<Gap>,
     /// The last position that the application was given.
     reported: Position,
     progress_due: bool,
@@ -102,10 +108,10 @@ impl Fanout {
         wake: Arc<Notify>,
     ) -> ReaderId {
         self.next_id += 1;
-        let id = ReaderId(shard, self.next_id);
+        let id = ReaderId { shard, serial: self.next_id };
         let reader = Reader {
             place: Place::Detached(Position(start.clone())),
-            missed: None,
+            pending_gap: None,
             reported: Position(start),
             progress_due: false,
             has_left_a_lane: false,
@@ -126,7 +132,7 @@ impl Fanout {
                     self.waiting.insert(position, others);
                 }
             }
-            Some(Place::Detached(_) | Place::Failed(..)) | None => {}
+            Some(Place::Detached(_) | Place::Failed { .. }) | None => {}
         }
     }
 
@@ -139,7 +145,7 @@ impl Fanout {
         let position = match &reader.place {
             Place::In(lane) => return Ok(*lane),
             Place::Waiting(_) => return Err(Next::Wait),
-            Place::Failed(position, error) => {
+            Place::Failed { position, error } => {
                 let error = error.clone();
                 reader.place = Place::Detached(position.clone());
                 return Err(Next::Failed(error));
@@ -166,7 +172,7 @@ impl Fanout {
             else {
                 return Next::Closed;
             };
-            if let Some(gap) = reader.missed.take() {
+            if let Some(gap) = reader.pending_gap.take() {
                 return Next::Event(Event::Gap(Box::new(gap)));
             }
             if let Some(event) = lane.take(id) {
@@ -190,9 +196,12 @@ impl Fanout {
             .iter()
             .filter(|(id, lane)| Some(**id) != except && lane.is_lossy == is_lossy)
             .find_map(|(id, lane)| {
-                let next = if is_lossy { lane.buffer.end() } else { lane.buffer.find(position)? };
-                let leads_on = lane.is_open || (!is_lossy && *position != lane.buffer.tip);
-                leads_on.then_some((*id, next))
+                if is_lossy {
+                    return lane.is_open.then_some((*id, lane.buffer.end()));
+                }
+                let next = lane.buffer.find(position)?;
+                let has_more = lane.is_open || *position != lane.buffer.tip;
+                has_more.then_some((*id, next))
             })
     }
 
@@ -204,7 +213,7 @@ impl Fanout {
             reader.place = Place::In(lane_id);
             // Only the log is the same in every lane.
             if self.has_unlogged && reader.has_left_a_lane {
-                reader.missed = Some(Gap::new(GapCause::Lost));
+                reader.pending_gap = Some(Gap::new(GapCause::Lost));
             }
             reader.progress_due = true;
             reader.held_up_for = Duration::ZERO;
@@ -223,7 +232,9 @@ impl Fanout {
     fn leave(&mut self, id: ReaderId, lane: LaneId) {
         if let Some(lane) = self.lanes.get_mut(&lane) {
             lane.readers.remove(&id);
-            lane.is_open &= !lane.readers.is_empty();
+            if lane.readers.is_empty() {
+                lane.is_open = false;
+            }
             lane.wake.notify_one();
         }
     }
@@ -266,7 +277,8 @@ impl Fanout {
         for (position, ids) in failed {
             for id in ids {
                 if let Some(reader) = self.readers.get_mut(&id) {
-                    reader.place = Place::Failed(position.clone(), error.clone());
+                    reader.place =
+                        Place::Failed { position: position.clone(), error: error.clone() };
                     reader.wake.notify_one();
                 }
             }
@@ -298,13 +310,15 @@ impl Fanout {
             if lane.is_lossy {
                 for id in &behind {
                     self.readers.entry(*id).and_modify(|reader| {
-                        reader.missed = Some(Gap::new(GapCause::Slow));
+                        reader.pending_gap = Some(Gap::new(GapCause::Slow));
                     });
                 }
             } else if !behind.is_empty() {
-                let is_slow =
-                    |id| self.readers.get(id).is_some_and(|reader| reader.held_up_for >= PATIENCE);
-                if behind.len() == lane.readers.len() || !behind.iter().all(is_slow) {
+                let is_slow = |id| {
+                    self.readers.get(id).is_some_and(|reader| reader.held_up_for >= MAX_HOLDUP)
+                };
+                let are_all_behind = behind.len() == lane.readers.len();
+                if are_all_behind || !behind.iter().all(is_slow) {
                     lane.is_blocked = true;
                     return Room::BlockedBy(behind);
                 }
@@ -319,7 +333,7 @@ impl Fanout {
         }
     }
 
-    pub(super) fn blame(&mut self, readers: &[ReaderId], waited: Duration) {
+    pub(super) fn record_holdup(&mut self, readers: &[ReaderId], waited: Duration) {
         for id in readers {
             self.readers.entry(*id).and_modify(|reader| reader.held_up_for += waited);
         }
@@ -341,14 +355,15 @@ impl Fanout {
             self.has_unlogged = true;
             // The message may have been queued here since before these readers left.
             for reader in self.readers.values_mut().filter(|reader| reader.has_left_a_lane) {
-                reader.missed = Some(Gap::new(GapCause::Lost));
+                reader.pending_gap = Some(Gap::new(GapCause::Lost));
                 reader.wake.notify_one();
             }
         }
 
         lane.is_open = lane.is_lossy || !merges;
-        let concerned = lane.readers_of(entry.shard.filter(|_| lane.is_open));
-        for reader in concerned.filter_map(|(id, _)| self.readers.get(id)) {
+        // If the lane has just closed, the readers of every shard need to know.
+        let shard_to_wake = if lane.is_open { entry.shard } else { None };
+        for reader in lane.readers_of(shard_to_wake).filter_map(|(id, _)| self.readers.get(id)) {
             reader.wake.notify_one();
         }
 
@@ -358,10 +373,8 @@ impl Fanout {
         lane.buffer.push(entry);
 
         let next = lane.buffer.end();
-        if !lane.is_lossy
-            && !lane.buffer.has_rewound
-            && let Some(position) = position
-        {
+        let accepts_readers = !lane.is_lossy && !lane.buffer.has_rewound;
+        if accepts_readers && let Some(position) = position {
             for reader in self.waiting.remove(&position).unwrap_or_default() {
                 self.attach(reader, id, next);
             }
@@ -417,7 +430,7 @@ impl Lane {
 
     fn take(&mut self, id: ReaderId) -> Option<Event> {
         let next = self.readers.get_mut(&id)?;
-        let (number, event) = self.buffer.next_for(id.0, *next)?;
+        let (number, event) = self.buffer.next_for(id.shard, *next)?;
         *next = number + 1;
         if self.is_blocked && number == self.buffer.first {
             self.wake.notify_one();
@@ -427,8 +440,8 @@ impl Lane {
 
     /// Returns the readers of one shard, or of all shards.
     fn readers_of(&self, shard: Option<ShardId>) -> impl Iterator<Item = (&ReaderId, &u64)> {
-        let first = ReaderId(shard.unwrap_or(ShardId::new(0)), 0);
-        let last = ReaderId(shard.unwrap_or(ShardId::new(u16::MAX)), u64::MAX);
+        let first = ReaderId { shard: shard.unwrap_or(ShardId::new(0)), serial: 0 };
+        let last = ReaderId { shard: shard.unwrap_or(ShardId::new(u16::MAX)), serial: u64::MAX };
         self.readers.range(first..=last)
     }
 

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::buffer::{Entry, Position};
-use super::fanout::{Fanout, LaneId, PATIENCE, Room};
+use super::fanout::{Fanout, LaneId, MAX_HOLDUP, Room};
 use crate::bus::queue::Event;
 use crate::bus::{Inner, Subscribe, Subscription, into_cause};
 
@@ -58,6 +58,13 @@ struct LaneTask {
     is_bus_open: bool,
 }
 
+/// Why a lane's task stopped reading.
+#[derive(PartialEq)]
+enum Closed {
+    Lane,
+    Bus,
+}
+
 impl LaneTask {
     async fn run(mut self, origin: Position) {
         let shared = self.shared.clone();
@@ -71,7 +78,7 @@ impl LaneTask {
         self.is_bus_open = match subscribe.await {
             Ok(subscription) => {
                 shared.update(|fanout| fanout.opened(self.id, &origin, self.wake.clone()));
-                self.read(subscription).await.is_some()
+                self.read(subscription).await == Closed::Lane
             }
             Err(error) => {
                 // A rejection may concern only this cursor, but an outage affects every shard.
@@ -83,29 +90,31 @@ impl LaneTask {
         };
     }
 
-    /// Reads until the lane closes. Returns `None` if the bus closes first.
-    async fn read(&self, mut subscription: Subscription<Bytes>) -> Option<()> {
+    /// Reads until the lane or the bus closes.
+    async fn read(&self, mut subscription: Subscription<Bytes>) -> Closed {
         let scout_limit = Instant::now() + SCOUT_LIMIT;
         let mut scout_until = Some(Instant::now() + SCOUT_QUIET);
         let mut progress_at = None;
         loop {
             let now = Instant::now();
-            if scout_until.take_if(|at| now >= *at).is_some() {
+            if scout_until.is_some_and(|at| now >= at) {
+                scout_until = None;
                 self.shared.update(|fanout| fanout.stop_scouting(self.id));
             }
-            if progress_at.take_if(|at| now >= *at).is_some() {
+            if progress_at.is_some_and(|at| now >= at) {
+                progress_at = None;
                 self.shared.update(|fanout| fanout.announce_progress(self.id));
             }
 
             let deadline = scout_until.into_iter().chain(progress_at).min();
             match self.shared.update(|fanout| fanout.make_room(self.id)) {
                 Room::Available => {}
-                Room::LaneClosed => return Some(()),
+                Room::LaneClosed => return Closed::Lane,
                 Room::BlockedBy(readers) => {
-                    timeout(PATIENCE / 4, self.wake.notified()).await.ok();
-                    self.shared.update(|fanout| fanout.blame(&readers, now.elapsed()));
+                    timeout(MAX_HOLDUP / 4, self.wake.notified()).await.ok();
+                    self.shared.update(|fanout| fanout.record_holdup(&readers, now.elapsed()));
                     if subscription.is_closed() {
-                        return None;
+                        return Closed::Bus;
                     }
                     continue;
                 }
@@ -113,12 +122,17 @@ impl LaneTask {
 
             let event = tokio::select! {
                 biased;
-                event = subscription.next_event() => event?,
+                event = subscription.next_event() => match event {
+                    Some(event) => event,
+                    None => return Closed::Bus,
+                },
                 () = self.wake.notified() => continue,
                 () = sleep_until(deadline.unwrap_or(now)), if deadline.is_some() => continue,
             };
             let now = Instant::now();
-            scout_until = scout_until.map(|_| scout_limit.min(now + SCOUT_QUIET));
+            if scout_until.is_some() {
+                scout_until = Some(scout_limit.min(now + SCOUT_QUIET));
+            }
             if progress_at.is_none() && event.cursor().is_some() {
                 progress_at = now.checked_add(self.shared.progress_every);
             }
