@@ -348,8 +348,8 @@ impl Schedule {
                 instance: context.instance.to_string(),
                 ttl: context.timing.ttl(),
             },
-            requests: context.recoveries.starting(&name),
-            contents: context.recoveries.starting(&name),
+            request_recovery: context.recoveries.starting(&name),
+            decode_recovery: context.recoveries.starting(&name),
             node: self.node,
             store,
             keyspace: name.into(),
@@ -359,7 +359,7 @@ impl Schedule {
             first_read: Mutex::default(),
             on_failure: self.on_failure,
             started: Instant::now(),
-            known: Mutex::default(),
+            known_record: Mutex::default(),
         })
     }
 }
@@ -400,14 +400,14 @@ async fn run_terms<Fut: Future<Output = WorkResult>>(
         match ended {
             // The leader gave up on a rejected request, so that another member can try (T9).
             Err(RunError::Work { source, .. })
-                if source.is::<CheckpointError>() && scheduler.requests.has_started() =>
+                if source.is::<CheckpointError>() && scheduler.request_recovery.has_started() =>
             {
-                scheduler.requests.failed(ErrorKind::Rejected, &*source);
+                scheduler.request_recovery.failed(ErrorKind::Rejected, &*source);
                 standby.back_off();
             }
             // Any other error means that the record is unreadable.
-            Err(RunError::Work { source, .. }) if scheduler.contents.has_started() => {
-                scheduler.contents.failed(ErrorKind::Rejected, &*source);
+            Err(RunError::Work { source, .. }) if scheduler.decode_recovery.has_started() => {
+                scheduler.decode_recovery.failed(ErrorKind::Rejected, &*source);
                 standby.back_off();
             }
             ended => drop(ended?),

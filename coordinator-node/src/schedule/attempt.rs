@@ -86,13 +86,13 @@ impl ScheduledRun {
     }
 }
 
-/// Runs one attempt under the term's lease. `next` is the due time that it would delay.
+/// Runs one attempt under the term's lease. `next_due` is the due time that it would delay.
 pub(super) async fn run<Fut: Future<Output = WorkResult>>(
     scheduler: &Scheduler,
     term: &Arc<LeaseState>,
     attempt: &Attempt,
     began: Timestamp,
-    next: Option<Timestamp>,
+    next_due: Option<Timestamp>,
     work: impl FnOnce(ScheduledRun) -> Fut,
 ) -> (Ending, Fitness) {
     let settings = &scheduler.definition.settings;
@@ -110,7 +110,7 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
 
     let background = async {
         let drain = forward_drain(&scheduler.definition, term, &lease);
-        tokio::join!(drain, warn_while_blocking(scheduler, attempt.due, next));
+        tokio::join!(drain, warn_while_blocking(scheduler, attempt.due, next_due));
         pending().await
     };
     let span = spans::scheduled_run(&scheduler.definition.name, attempt.due, attempt.number);
@@ -146,7 +146,9 @@ pub(super) async fn run<Fut: Future<Output = WorkResult>>(
         let is_lost = term.token().is_err_and(|lost| lost.cause != LostCause::Unconfirmed);
         ending_of(error, &flags, is_lost || lease.was_drain_observed())
     };
-    ending.output = flags.output.filter(|_| ending.outcome != Outcome::Succeeded);
+    if ending.outcome != Outcome::Succeeded {
+        ending.output = flags.output;
+    }
     (ending, flags.fitness)
 }
 
@@ -225,20 +227,20 @@ fn stop_early<'f>(
 fn warn_while_blocking(
     scheduler: &Scheduler,
     due: Timestamp,
-    next: Option<Timestamp>,
+    next_due: Option<Timestamp>,
 ) -> Precompiled<'_, ()> {
     Precompiled::new(async move {
-        let Some(next) = next else {
+        let Some(next_due) = next_due else {
             return;
         };
-        let mut warn_at = scheduler.definition.start_time(next);
+        let mut warn_at = scheduler.definition.start_time(next_due);
         loop {
             let view = scheduler.views.latest().await;
             if view.now >= warn_at {
                 warn_at = later(view.now, WARNING_INTERVAL);
                 if !view.requests.is_paused() {
                     let text = format!(
-                        "the run due at {due} is still in progress and is delaying the run due at {next}"
+                        "the run due at {due} is still in progress and is delaying the run due at {next_due}"
                     );
                     warn!("schedule `{}`: {text}", scheduler.definition.name);
                     let failures = &scheduler.node.context.failures;

@@ -187,7 +187,7 @@ fn invalid(expression: &str, reason: String) -> CalendarError {
 
 /// Rounds down to a Unix second, unlike `as_second`, which rounds toward zero.
 fn floor(time: Timestamp) -> i64 {
-    time.as_second() - i64::from(time.subsec_nanosecond() < 0)
+    if time.subsec_nanosecond() < 0 { time.as_second() - 1 } else { time.as_second() }
 }
 
 #[cfg(test)]

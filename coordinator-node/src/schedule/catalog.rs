@@ -132,7 +132,14 @@ impl Requests {
 
     /// Returns the time of the request that ended a pause, if it came after `old`.
     pub(crate) fn resumed_since(&self, old: &Self) -> Option<Timestamp> {
-        self.resume.filter(|_| self.resume > old.resume && self.pause > old.resume)
+        let has_new_resume = self.resume > old.resume;
+        let was_paused = self.pause > old.resume;
+        if has_new_resume && was_paused { self.resume } else { None }
+    }
+
+    /// Returns the time of the latest reset, if it came after `old`.
+    pub(crate) fn reset_since(&self, old: &Self) -> Option<Timestamp> {
+        if self.reset > old.reset { self.reset } else { None }
     }
 
     pub(crate) fn is_paused(&self) -> bool {

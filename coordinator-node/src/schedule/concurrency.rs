@@ -20,7 +20,10 @@ impl Concurrency {
     }
 
     pub(super) fn try_acquire(&self) -> Option<RunPermit> {
-        let permit = self.0.clone().map(Semaphore::try_acquire_owned).transpose().ok()?;
+        let permit = match self.0.clone() {
+            Some(semaphore) => Some(semaphore.try_acquire_owned().ok()?),
+            None => None,
+        };
         Some(RunPermit { _permit: permit })
     }
 

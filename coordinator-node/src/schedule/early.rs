@@ -63,8 +63,8 @@ impl EarlyHold {
     pub(super) fn acquire_at(&self, definition: &Definition, is_fit: bool) -> Timestamp {
         let key = format!("{} {}", definition.instance, definition.name);
         let hash = xxh3_64_with_seed(key.as_bytes(), self.due.as_second().cast_unsigned());
-        let [a, b, ..] = hash.to_le_bytes();
-        let fraction = f64::from(u16::from_le_bytes([a, b])) / f64::from(u16::MAX);
+        let [low, high, ..] = hash.to_le_bytes();
+        let fraction = f64::from(u16::from_le_bytes([low, high])) / f64::from(u16::MAX);
         let lead = self.lead.mul_f64(1.0 + fraction / 2.0);
         earlier(self.due, if is_fit { lead } else { lead / 2 })
     }

@@ -11,15 +11,20 @@ use super::record::{Entry, Ledger, Record, Revision};
 use super::settings::MAX_KEPT_RUNS;
 
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct KnownRecord {
     pub(super) record: Option<Record>,
     /// The highest revision that the store has confirmed.
     pub(super) confirmed: Revision,
-    /// If a member that never saw the record has recreated it: when, and the original's ledger.
-    predecessor: Option<(Timestamp, Ledger)>,
+    predecessor: Option<Predecessor>,
 }
 
-impl Known {
+/// A record that the store lost, and that a member that never saw it has recreated.
+struct Predecessor {
+    replaced_at: Timestamp,
+    ledger: Ledger,
+}
+
+impl KnownRecord {
     /// Adopts the stored record if it is newer. Returns `true` if the store has lost a version that
     /// it had before.
     pub(super) fn observe(&mut self, name: &str, stored: Option<&Record>, view: &View) -> bool {
@@ -27,13 +32,15 @@ impl Known {
             let was_stored = self.record.as_ref().is_some_and(Record::is_legacy);
             return was_stored || self.confirmed > Revision::default();
         };
+
         // Tokens issued under a wrong clock can exceed those issued after data loss, so a record
         // saved since the latest loss is always newer than one saved before it.
         let is_current = |record: &Record| record.ledger.intact_since == view.intact_since;
-        let is_older = |known: &Record| {
-            stored.ledger.revision < known.ledger.revision
-                && (is_current(known) || !is_current(stored))
+        let is_stored_older_than = |known: &Record| {
+            let is_newer_after_loss = is_current(stored) && !is_current(known);
+            stored.ledger.revision < known.ledger.revision && !is_newer_after_loss
         };
+
         let mut newer = stored.clone();
         if let Some(known) = &self.record {
             if stored.is_legacy() {
@@ -41,13 +48,14 @@ impl Known {
                     return true;
                 }
                 prepend_history(&known.ledger, &mut newer.ledger);
-            } else if is_older(known) {
+            } else if is_stored_older_than(known) {
                 return stored.ledger.revision < self.confirmed;
             } else if let Some(created) = stored.ledger.created
                 && stored.ledger.created > known.ledger.created
-                && self.predecessor.as_ref().is_none_or(|(at, _)| *at != created)
+                && self.predecessor.as_ref().is_none_or(|lost| lost.replaced_at != created)
             {
-                self.predecessor = Some((created, close_history(name, known, created)));
+                let ledger = close_history(name, known, created);
+                self.predecessor = Some(Predecessor { replaced_at: created, ledger });
             }
             // Another member may have continued from a rolled-back copy that predates a pause.
             let requests = &mut newer.ledger.requests;
@@ -55,8 +63,9 @@ impl Known {
                 requests.pause = requests.pause.max(known.ledger.requests.pause);
             }
         }
-        if let Some((created, original)) = &self.predecessor
-            && newer.ledger.created == Some(*created)
+
+        if let Some(Predecessor { replaced_at, ledger: original }) = &self.predecessor
+            && newer.ledger.created == Some(*replaced_at)
         {
             prepend_history(original, &mut newer.ledger);
             // Once this is saved, no member restores the same history again.
@@ -94,8 +103,9 @@ pub(super) fn prepend_history(old: &Ledger, new: &mut Ledger) {
     if new.spent.is_empty() {
         new.spent.clone_from(&old.spent);
     }
+
     let mut runs = old.runs.clone();
-    runs.retain(|old| new.runs.iter().all(|new| new.due != old.due));
+    runs.retain(|old_run| new.runs.iter().all(|new_run| new_run.due != old_run.due));
     for run in runs.iter_mut().filter(|run| run.outcome == Outcome::Running) {
         run.outcome = Outcome::Unknown;
     }

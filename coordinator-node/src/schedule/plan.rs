@@ -76,8 +76,8 @@ impl Definition {
             limit = limit.min(gap.saturating_sub(SECOND.max(gap / 10)));
         }
         let hash = xxh3_64_with_seed(self.name.as_bytes(), due.as_second().cast_unsigned());
-        let limit = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
-        later(due, Duration::from_millis(hash % limit.max(1)))
+        let limit_millis = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
+        later(due, Duration::from_millis(hash % limit_millis.max(1)))
     }
 }
 
@@ -137,13 +137,13 @@ impl<'a> Plan<'a> {
         self.review_retry(now);
 
         let ledger = &self.record.ledger;
-        let manual = ledger.requested_run().map(|at| Attempt::first(at, true));
+        let manual = ledger.requested_run().map(Attempt::manual);
         let due = self.record.next.filter(|due| self.definition.start_time(*due) <= now);
-        let first = manual.or_else(|| due.map(|due| Attempt::first(due, false)));
-        if first.is_some() {
+        if let Some(attempt) = manual.or_else(|| due.map(Attempt::scheduled)) {
             self.drop_retry(SUPERSEDED);
+            return Some(attempt);
         }
-        first.or_else(|| self.record.ledger.retry.clone().filter(|retry| retry.not_before <= now))
+        ledger.retry.clone().filter(|retry| retry.not_before <= now)
     }
 
     /// Returns when [`Self::advance`] should be called next.
@@ -155,11 +155,14 @@ impl<'a> Plan<'a> {
 
     /// Records the start of the attempt that [`Self::advance`] returned.
     pub(super) fn start(&mut self, attempt: &Attempt, token: u64, now: Timestamp) {
-        match (attempt.number, attempt.manual) {
-            (1, true) => self.record.ledger.manual_run = Some(attempt.due),
-            (1, false) => self.move_to(attempt.due),
-            _ => {}
+        if attempt.number == 1 {
+            if attempt.manual {
+                self.record.ledger.manual_run = Some(attempt.due);
+            } else {
+                self.move_to(attempt.due);
+            }
         }
+
         let member = &self.definition.member;
         let ledger = &mut self.record.ledger;
         ledger.retry = None;
@@ -181,20 +184,19 @@ impl<'a> Plan<'a> {
 
     /// Records the end of the attempt in progress. `ended` is `None` if the time is unknown.
     pub(super) fn finish(&mut self, ending: &Ending, ended: Option<Timestamp>) {
-        let Record { ledger, last, .. } = &mut self.record;
-        let (Some(mut attempt), Some(entry), Some(last)) =
-            (ledger.running.take(), ledger.runs.last_mut(), last)
-        else {
-            return;
-        };
+        let ledger = &mut self.record.ledger;
+        let Some(mut attempt) = ledger.running.take() else { return };
+        let Some(entry) = ledger.runs.last_mut() else { return };
+        let Some(last_attempt) = &mut self.record.last else { return };
+
         entry.detail =
             ending.detail.as_ref().map(|text| text.chars().take(MAX_DETAIL_CHARS).collect());
         entry.outcome = ending.outcome;
         entry.ended = ended;
         entry.output.clone_from(&ending.output);
         if ending.is_error || ending.outcome == Outcome::Succeeded {
-            last.ended = ended;
-            last.error.clone_from(&entry.detail);
+            last_attempt.ended = ended;
+            last_attempt.error.clone_from(&entry.detail);
         }
         if ending.outcome == Outcome::Succeeded {
             ledger.last_success = ended;
@@ -207,11 +209,11 @@ impl<'a> Plan<'a> {
         let entry = entry.clone();
         attempt.number = attempt.number.saturating_add(1);
         if ending.declined && attempt.declined_by.len() < MAX_DECLINES {
-            attempt.not_before = last.began;
+            attempt.not_before = last_attempt.began;
             attempt.declined_by.push(self.definition.instance.clone());
             ledger.retry = Some(attempt);
         } else {
-            let ended = ended.unwrap_or(last.began);
+            let ended = ended.unwrap_or(last_attempt.began);
             self.plan_retry(attempt, ending.outcome, ended);
         }
         self.report(entry);
@@ -235,7 +237,7 @@ impl<'a> Plan<'a> {
         } else if let Some(resumed) = new.resumed_since(&old) {
             self.skip(resumed.min(view.now), PAUSED);
         }
-        if let Some(reset) = new.reset.filter(|_| new.reset > old.reset) {
+        if let Some(reset) = new.reset_since(&old) {
             self.skip(reset.min(view.now), RESET);
             self.drop_retry(RESET);
             self.move_to(self.record.after.min(view.now));
@@ -310,14 +312,17 @@ impl<'a> Plan<'a> {
         }
 
         let runs = &mut self.record.ledger.runs;
+        let can_extend = |last: &Entry| {
+            let are_unattempted = last.attempt == 0 && entry.attempt == 0;
+            are_unattempted && last.detail == entry.detail && last.last_due() < entry.due
+        };
         match runs.last_mut() {
-            Some(last)
-                if (last.attempt, entry.attempt) == (0, 0)
-                    && last.detail == entry.detail
-                    && last.last_due() < entry.due =>
-            {
+            Some(last) if can_extend(last) => {
                 last.through = Some(entry.last_due());
-                last.count = last.count.zip(entry.count).map(|(a, b)| a.saturating_add(b));
+                last.count = match (last.count, entry.count) {
+                    (Some(count), Some(added)) => Some(count.saturating_add(added)),
+                    _ => None,
+                };
             }
             _ => runs.push(entry),
         }

@@ -27,6 +27,8 @@ use crate::schedule::slots::Slots;
 use crate::schedule::starts::Starts;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The longest timer that a waiting schedule sets.
+const MAX_SLEEP: Duration = Duration::from_hours(24);
 /// How far timers may drift from the store's clock before they are recomputed.
 const MAX_DRIFT: Duration = Duration::from_millis(100);
 /// The difference between the local clock and the store's that triggers a warning.
@@ -78,10 +80,11 @@ impl Reading {
             Ok((time, Instant::now()))
         };
         let requests = async {
-            if let Some(same) =
-                previous.filter(|reading| version.is_some() && reading.version == version)
+            if let Some(previous) = previous
+                && version.is_some()
+                && previous.version == version
             {
-                return Ok(same.requests.clone());
+                return Ok(previous.requests.clone());
             }
             match Table::read(store, &context.group).await {
                 Ok(table) => {
@@ -134,13 +137,17 @@ pub(crate) struct Poller {
     subscribed: Notify,
     /// Whether the next poll must read the requests even if they appear to be unchanged.
     is_read_wanted: AtomicBool,
-    /// The latest reading and the number of its poll.
-    latest: watch::Sender<Option<(u64, Arc<Reading>)>>,
+    latest: watch::Sender<Option<CompletedPoll>>,
     /// The latest reading that sleeping schedules needed to know about.
     announced: watch::Sender<Option<Arc<Reading>>>,
     /// Kept here because the poller is what a node's schedules share.
     pub(crate) slots: Slots,
     pub(crate) starts: Starts,
+}
+
+struct CompletedPoll {
+    number: u64,
+    reading: Arc<Reading>,
 }
 
 #[derive(Default)]
@@ -186,20 +193,24 @@ impl Poller {
         let mut backoff = context.retry_backoff();
         let recovery = context.recoveries.running("schedules");
         let mut is_skewed = false;
-        let mut is_unlisted = false;
+        let mut has_warned_about_catalog = false;
         let mut previous = None;
         loop {
             let poll = self.polls_started.fetch_add(1, Ordering::SeqCst) + 1;
             let is_read_wanted = self.is_read_wanted.swap(false, Ordering::SeqCst);
             let change = store.__next_change();
-            let reusable = previous.take().filter(|_| !is_read_wanted);
-            let read = Reading::read_after(reusable, &self.can_list, &context, &*store);
+            if is_read_wanted {
+                previous = None;
+            }
+            let read = Reading::read_after(previous.take(), &self.can_list, &context, &*store);
             match call_within(request_timeout(&context), read).await {
                 Ok(Ok(reading)) => {
                     recovery.succeeded();
                     warn_about_skew(&context, &reading, &mut is_skewed);
-                    self.publish(poll, previous.insert(Arc::new(reading)).clone());
-                    self.update_catalog(&context, &*store, &mut is_unlisted).await;
+                    let reading = Arc::new(reading);
+                    previous = Some(reading.clone());
+                    self.publish(poll, reading);
+                    self.update_catalog(&context, &*store, &mut has_warned_about_catalog).await;
                     backoff.reset();
                     self.wait_for_next_poll(change).await;
                     continue;
@@ -229,10 +240,10 @@ impl Poller {
     }
 
     fn publish(&self, poll: u64, new: Arc<Reading>) {
-        self.latest.send_replace(Some((poll, new.clone())));
+        self.latest.send_replace(Some(CompletedPoll { number: poll, reading: new.clone() }));
         let old = self.announced.borrow().clone();
         if let Some(old) = old {
-            if (old.time.intact_since, &old.requests) != (new.time.intact_since, &new.requests) {
+            if old.time.intact_since != new.time.intact_since || old.requests != new.requests {
                 // The catalog may have been lost, or a running schedule removed from it.
                 self.is_listed.store(false, Ordering::SeqCst);
             } else if new.now().duration_since(old.now()).unsigned_abs() < MAX_DRIFT {
@@ -263,7 +274,8 @@ impl Poller {
                 return;
             }
             Ok(Err(error)) if error.kind() == ErrorKind::Rejected => {
-                if !std::mem::replace(has_warned, true) {
+                if !*has_warned {
+                    *has_warned = true;
                     warn!(%error, "schedules will run, but operator tools may not list them");
                 }
             }
@@ -322,20 +334,20 @@ impl Subscription {
     }
 
     /// Waits until the store's clock reaches `time` or is set back, or until the store reports a
-    /// request or a data loss that isn't in `seen`.
-    pub(crate) async fn wait(&self, time: Option<Timestamp>, seen: &View) {
+    /// request or a data loss that isn't in `last_view`.
+    pub(crate) async fn wait(&self, time: Option<Timestamp>, last_view: &View) {
         let mut announced = self.poller.announced.subscribe();
         loop {
             let view = self.latest().await;
             let left = time.unwrap_or(Timestamp::MAX).duration_since(view.now);
-            if !left.is_positive()
-                || seen.now.duration_since(view.now).as_secs() > 0
-                || (view.intact_since, view.requests) != (seen.intact_since, seen.requests)
-            {
+            let was_set_back = last_view.now.duration_since(view.now).as_secs() > 0;
+            let has_changed =
+                view.intact_since != last_view.intact_since || view.requests != last_view.requests;
+            if !left.is_positive() || was_set_back || has_changed {
                 return;
             }
-            let left = left.unsigned_abs().min(Duration::from_hours(24));
-            drop(timeout(left, announced.changed()).await);
+            let delay = left.unsigned_abs().min(MAX_SLEEP);
+            drop(timeout(delay, announced.changed()).await);
         }
     }
 
@@ -357,10 +369,10 @@ impl Subscription {
     async fn after_poll(&self, started: u64) -> View {
         let mut latest = self.poller.latest.subscribe();
         loop {
-            if let Some((poll, reading)) = &*latest.borrow_and_update()
-                && *poll > started
+            if let Some(poll) = &*latest.borrow_and_update()
+                && poll.number > started
             {
-                let mut view = reading.view(&self.name);
+                let mut view = poll.reading.view(&self.name);
                 let mut pauses = self.pauses.lock();
                 view.requests = view.requests.merge(*pauses);
                 pauses.pause = view.requests.pause;

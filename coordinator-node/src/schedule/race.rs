@@ -92,16 +92,16 @@ impl Outlook {
 
     /// Plans the wait after a step that didn't win the lease. `refusal` is `None` if it didn't try.
     pub(super) fn wakeup(&self, refusal: Option<Refusal>, intervals: &Intervals) -> Wakeup {
-        let again = later(self.now, self.recheck_delay(refusal, intervals));
-        let soon = Some(self.deadline.map_or(again, |at| at.min(again)));
+        let recheck_at = later(self.now, self.recheck_delay(refusal, intervals));
+        let capped_deadline = Some(self.deadline.map_or(recheck_at, |at| at.min(recheck_at)));
         let Work::Nothing(early) = self.work else {
-            return Wakeup { deadline: soon, early: None };
+            return Wakeup { deadline: capped_deadline, early: None };
         };
         Wakeup {
-            deadline: if self.is_contested { soon } else { self.deadline },
+            deadline: if self.is_contested { capped_deadline } else { self.deadline },
             early: match self.next_step() {
                 Step::Wait => early,
-                _ => early.map(|early| EarlyStart { at: again, ..early }),
+                _ => early.map(|early| EarlyStart { at: recheck_at, ..early }),
             },
         }
     }

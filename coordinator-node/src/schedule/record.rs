@@ -156,6 +156,7 @@ impl Record {
             if let Some(failure) = dropped.into_iter().rfind(Entry::is_failure) {
                 self.ledger.older_failure = Some(Box::new(failure));
             }
+            // If the record doesn't fit, the next pass drops another 10% of the runs.
             keep_runs = runs.len() * 9 / 10;
             let json = serde_json::to_string(self)?;
             if json.len() <= MAX_POSITION_BYTES || keep_runs == 0 {
@@ -191,9 +192,9 @@ impl LastAttempt {
         Ledger {
             // The attempt may itself have been a retry, so it can't be retried safely.
             running: (outcome == Outcome::Running)
-                .then(|| Attempt { retries_used: u32::MAX, ..Attempt::first(self.due, false) }),
-            last_success: self.ended.filter(|_| outcome == Outcome::Succeeded),
-            last_outcome: self.ended.map(|_| outcome),
+                .then(|| Attempt { retries_used: u32::MAX, ..Attempt::scheduled(self.due) }),
+            last_success: if outcome == Outcome::Succeeded { self.ended } else { None },
+            last_outcome: self.ended.is_some().then_some(outcome),
             runs: vec![Entry {
                 attempt: 1,
                 member: Some(self.member.clone()),
@@ -208,8 +209,21 @@ impl LastAttempt {
 }
 
 impl Attempt {
-    pub(super) fn first(due: Timestamp, manual: bool) -> Self {
-        Self { due, manual, number: 1, retries_used: 0, not_before: due, declined_by: Vec::new() }
+    /// Returns the first attempt of a scheduled run.
+    pub(super) fn scheduled(due: Timestamp) -> Self {
+        Self {
+            due,
+            manual: false,
+            number: 1,
+            retries_used: 0,
+            not_before: due,
+            declined_by: Vec::new(),
+        }
+    }
+
+    /// Returns the first attempt of a run that an operator requested.
+    pub(super) fn manual(requested_at: Timestamp) -> Self {
+        Self { manual: true, ..Self::scheduled(requested_at) }
     }
 
     pub(super) fn entry(&self, outcome: Outcome) -> Entry {

@@ -81,7 +81,7 @@ impl Merge {
 
 /// Continues from whichever record is further along, with the copy's requests.
 fn combine(name: &str, copied: Record, found: Record) -> Record {
-    let (mut record, other) = if is_ahead(&found, &copied) {
+    let (mut record, behind) = if is_ahead(&found, &copied) {
         let mut record = found;
         let history = match record.ledger.created {
             Some(created) if Some(created) > copied.ledger.created => {
@@ -96,12 +96,13 @@ fn combine(name: &str, copied: Record, found: Record) -> Record {
     } else {
         (copied, found)
     };
-    if other.after > record.after {
-        add_doubt(&mut record, other.after);
+
+    if behind.after > record.after {
+        add_doubt(&mut record, behind.after);
     }
     let ledger = &mut record.ledger;
-    ledger.manual_run = ledger.manual_run.max(other.ledger.manual_run);
-    ledger.spent.extend(other.ledger.spent);
+    ledger.manual_run = ledger.manual_run.max(behind.ledger.manual_run);
+    ledger.spent.extend(behind.ledger.spent);
     ledger.spent.sort_unstable();
     ledger.spent.dedup();
     record
@@ -109,9 +110,10 @@ fn combine(name: &str, copied: Record, found: Record) -> Record {
 
 /// Returns whether `record` has handled a due time, an attempt or an outcome that `other` hasn't.
 fn is_ahead(record: &Record, other: &Record) -> bool {
-    let handled = record.ledger.doubt.map_or(record.after, |doubt| doubt.after);
-    let attempt = |record: &Record| record.last.as_ref().map(|last| (last.began, last.ended));
-    other.next.is_some_and(|next| next <= handled) || attempt(record) > attempt(other)
+    let handled_until = record.ledger.doubt.map_or(record.after, |doubt| doubt.after);
+    let last_attempt = |record: &Record| record.last.as_ref().map(|last| (last.began, last.ended));
+    other.next.is_some_and(|next| next <= handled_until)
+        || last_attempt(record) > last_attempt(other)
 }
 
 fn add_doubt(record: &mut Record, until: Timestamp) {

@@ -170,8 +170,9 @@ impl ScheduleReport {
     }
 
     /// An older version may have run the job again without clearing the mark.
-    pub(super) fn mark_retired(&mut self, at: Option<Timestamp>) {
-        if at > self.state.last.as_ref().map(|last| last.began) && self.leader.is_none() {
+    pub(super) fn mark_retired(&mut self, retired_at: Option<Timestamp>) {
+        let last_began = self.state.last.as_ref().map(|last| last.began);
+        if retired_at > last_began && self.leader.is_none() {
             self.status = ScheduleStatus::Retired;
         }
     }
@@ -183,7 +184,7 @@ fn preview_requests(record: &mut Record, view: &View) {
     let new = old.merge(view.requests);
     record.ledger.requests = new;
     let resumed = new.resumed_since(&old);
-    let reset = new.reset.filter(|_| new.reset > old.reset);
+    let reset = new.reset_since(&old);
     if let Some(from) = resumed.max(reset)
         && let Ok(calendar) = Calendar::new(&record.cron, &record.time_zone)
     {

@@ -17,7 +17,7 @@ use tracing::debug;
 
 use super::catalog::{Origin, Table};
 use super::concurrency::RunPermit;
-use super::known::Known;
+use super::known::KnownRecord;
 use super::plan::{Definition, Plan, earlier};
 use super::poller::{Subscription, View, request_timeout};
 use super::record::{Attempt, Record, SHARD};
@@ -55,7 +55,7 @@ pub(super) enum Tenure<'a> {
     /// For at most one attempt.
     OneAttempt {
         /// Held while the leader is making requests, and while the attempt is starting.
-        permit: Option<StartPermit<'a>>,
+        start_permit: Option<StartPermit<'a>>,
         /// Lets the leader wait for an attempt that isn't due yet (J6).
         slot: Option<SemaphorePermit<'a>>,
         /// Acquired before the lease, unless the leader has a slot (J10).
@@ -80,18 +80,18 @@ pub(super) struct Scheduler {
     pub(super) interval: Duration,
     /// When the latest long wait for a turn to start ended.
     pub(super) busy_until: Mutex<Option<Instant>>,
-    pub(super) known: Mutex<Known>,
+    pub(super) known_record: Mutex<KnownRecord>,
     /// Tracks checkpoint requests that fail.
-    pub(super) requests: Recovery,
+    pub(super) request_recovery: Recovery,
     /// Tracks a checkpoint that doesn't contain a schedule.
-    pub(super) contents: Recovery,
+    pub(super) decode_recovery: Recovery,
 }
 
 impl Scheduler {
     /// Returns the plan that a term would start with, given the stored record.
     pub(super) fn recover(&self, stored: Option<&Record>, view: &View) -> Plan<'_> {
         self.first_read.lock().get_or_insert(view.now);
-        let mut known = self.known.lock();
+        let mut known = self.known_record.lock();
         let rolled_back = known.observe(&self.definition.name, stored, view);
         let started = earlier(view.now, self.started.elapsed());
         let mut plan =
@@ -102,9 +102,9 @@ impl Scheduler {
 
     /// Waits until this node may start another run.
     pub(super) async fn turn(&self) -> Option<StartPermit<'_>> {
-        let asked = Instant::now();
+        let queued_at = Instant::now();
         let permit = self.node.schedules.starts.acquire(self.interval).await;
-        if asked.elapsed() >= LONG_WAIT {
+        if queued_at.elapsed() >= LONG_WAIT {
             *self.busy_until.lock() = Some(Instant::now());
         }
         permit
@@ -128,7 +128,7 @@ impl Scheduler {
                 self.keyspace
             )
         })?;
-        self.contents.succeeded();
+        self.decode_recovery.succeeded();
         Ok(record)
     }
 
@@ -143,31 +143,33 @@ impl Scheduler {
     pub(super) async fn check_for_successor(&self) -> Result<(), CheckpointError> {
         let group = &self.node.context.group;
         let definition = &self.definition;
-        if definition.settings.is_replaceable {
-            let read = || Table::<Origin>::read_bucket(&*self.store, group, &definition.name);
-            let rows = self.retry(read).await?;
-            let is_replaced = match rows.get(&definition.name) {
-                // A later start means that the job was replaced, and has taken over again since.
-                Some(own) => {
-                    own.successor.is_some() || own.starts_after > definition.settings.starts_after
-                }
-                // A retired job's row is only deleted after many later retirements. Without those,
-                // the row was lost or isn't written yet, and stopping would discard the record (J3).
-                None => self
-                    .first_read
-                    .lock()
-                    .is_some_and(|since| rows.values().any(|row| row.retired > Some(since))),
-            };
-            *self.is_replaced.lock() = is_replaced;
+        if !definition.settings.is_replaceable {
+            return Ok(());
         }
+
+        let read = || Table::<Origin>::read_bucket(&*self.store, group, &definition.name);
+        let rows = self.retry(read).await?;
+        let is_replaced = match rows.get(&definition.name) {
+            // A later start means that the job was replaced, and has taken over again since.
+            Some(origin) => {
+                origin.successor.is_some() || origin.starts_after > definition.settings.starts_after
+            }
+            // A retired job's row is only deleted after many later retirements. Without those,
+            // the row was lost or isn't written yet, and stopping would discard the record (J3).
+            None => self
+                .first_read
+                .lock()
+                .is_some_and(|since| rows.values().any(|row| row.retired > Some(since))),
+        };
+        *self.is_replaced.lock() = is_replaced;
         Ok(())
     }
 
     /// Returns the other live members.
     pub(super) fn peers(&self) -> Vec<Member> {
         let members = Members::new(&self.node.membership).current();
-        let own = &self.node.context.member_id;
-        members.iter().filter(|member| member.id != *own).cloned().collect()
+        let own_id = &self.node.context.member_id;
+        members.iter().filter(|member| member.id != *own_id).cloned().collect()
     }
 
     /// Returns whether this is known to be the only member.
@@ -195,11 +197,8 @@ impl Scheduler {
             let Ok(Ok(snapshot)) = read.await else {
                 return false;
             };
-            snapshot
-                .live()
-                .filter(is_candidate)
-                .map(|member| member.instance)
-                .eq([context.instance])
+            let candidates = snapshot.live().filter(is_candidate);
+            candidates.map(|member| member.instance).eq([context.instance])
         })
     }
 
@@ -212,7 +211,7 @@ impl Scheduler {
     pub(super) async fn peek(&self) -> Result<Option<Record>, BoxError> {
         let peek = || self.store.peek(&self.node.context.group, &self.keyspace, SHARD);
         // Until a listing has succeeded, a rejection may mean that the store doesn't support it.
-        let is_fatal = || !self.views.can_list() || !self.requests.has_started();
+        let is_fatal = || !self.views.can_list() || !self.request_recovery.has_started();
         let stored = self.retry_unless(is_fatal, peek).await?;
         self.views.record_listing();
         self.decode(stored.and_then(|stored| stored.position).as_ref())
@@ -229,7 +228,10 @@ impl Scheduler {
     {
         let began = Instant::now();
         let is_fatal = || {
-            !self.requests.has_started() || (began.elapsed() >= REJECTION_LIMIT && !self.is_alone())
+            if !self.request_recovery.has_started() {
+                return true;
+            }
+            began.elapsed() >= REJECTION_LIMIT && !self.is_alone()
         };
         self.retry_unless(is_fatal, request).await
     }
@@ -252,20 +254,20 @@ impl Scheduler {
             }
             match response {
                 Ok(Ok(response)) => {
-                    self.requests.succeeded();
+                    self.request_recovery.succeeded();
                     return Ok(response);
                 }
                 Ok(Err(error)) if error.kind() == ErrorKind::Rejected && is_rejection_fatal() => {
-                    self.requests.clear();
+                    self.request_recovery.clear();
                     return Err(error);
                 }
                 Ok(Err(error)) => {
                     debug!(%name, %error, "checkpoint request failed");
-                    self.requests.failed(error.kind(), &error);
+                    self.request_recovery.failed(error.kind(), &error);
                 }
                 Err(error) => {
                     debug!(%name, error, "checkpoint request failed");
-                    self.requests.unanswered(&error);
+                    self.request_recovery.unanswered(&error);
                 }
             }
             sleep(backoff.next(&mut context.fork_random())).await;

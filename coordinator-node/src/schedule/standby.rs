@@ -44,11 +44,17 @@ pub(super) struct Standby<'a> {
     /// descriptions must not keep overwriting each other's.
     has_described: bool,
     /// Tracks attempts to acquire a spread schedule's lease that fail.
-    attempts: Recovery,
+    campaign_recovery: Recovery,
     /// The conflicting expression and time zone that were last logged.
-    conflict: Option<(String, String)>,
+    logged_conflict: Option<Conflict>,
     /// When the record of a row in a set last had another expression.
-    mismatch_seen: Option<Instant>,
+    last_mismatch: Option<Instant>,
+}
+
+#[derive(PartialEq)]
+struct Conflict {
+    cron: String,
+    time_zone: String,
 }
 
 impl<'a> Standby<'a> {
@@ -60,9 +66,10 @@ impl<'a> Standby<'a> {
             must_yield: false,
             must_back_off: false,
             has_described: false,
-            attempts: recoveries.campaign(scheduler.election.name(), scheduler.definition.ttl),
-            conflict: None,
-            mismatch_seen: None,
+            campaign_recovery: recoveries
+                .campaign(scheduler.election.name(), scheduler.definition.ttl),
+            logged_conflict: None,
+            last_mismatch: None,
         }
     }
 
@@ -89,7 +96,8 @@ impl<'a> Standby<'a> {
                 sleep(self.poll_interval()).await;
             }
             let is_alone = scheduler.is_alone();
-            if std::mem::take(&mut self.must_yield) && !is_alone {
+            let must_yield = std::mem::take(&mut self.must_yield);
+            if must_yield && !is_alone {
                 sleep(self.yield_time()).await;
             }
             if scheduler.definition.settings.spread
@@ -112,12 +120,14 @@ impl<'a> Standby<'a> {
     pub(super) fn retire(&self) -> Precompiled<'_, Option<()>> {
         Precompiled::new(async move {
             let scheduler = self.scheduler;
-            let mut record = scheduler.known.lock().record.clone()?;
+            let mut record = scheduler.known_record.lock().record.clone()?;
             if !record.ledger.spread || record.ledger.writer != scheduler.definition.instance {
                 return None;
             }
             let _permit = scheduler.turn().await;
-            let leadership = self.try_campaign().await.ok()?.ok()?;
+            let Ok(Ok(leadership)) = self.try_campaign().await else {
+                return None;
+            };
             let mut writer = Writer::new(scheduler, leadership.state());
             if writer.load().await.ok()?? == record {
                 record.ledger.writer.clear();
@@ -134,20 +144,21 @@ impl<'a> Standby<'a> {
         let context = &scheduler.node.context;
         let is_fit = self.fitness == Fitness::Fit;
         let mut slot = None;
-        let mut awaited_permit = None;
+        let mut awaited_run_permit = None;
         loop {
-            if awaited_permit.is_none() {
+            if awaited_run_permit.is_none() {
+                // A member that couldn't run the job last time lets the others go first.
                 let handicap = if is_fit { 0.0 } else { 2.0 };
                 sleep(RACE_WINDOW.mul_f64(handicap + context.fork_random().random::<f64>())).await;
             }
-            let permit = scheduler.turn().await;
-            let asked = Instant::now();
+            let start_permit = scheduler.turn().await;
+            let read_started = Instant::now();
             let Ok((stored, view)) = self.read().await else {
                 return Ok(None);
             };
             let capacity = match slot {
                 None => Capacity::NoSlot,
-                Some(_) if asked.elapsed() > context.timing.max_retry_delay() => {
+                Some(_) if read_started.elapsed() > context.timing.max_retry_delay() => {
                     Capacity::Overloaded
                 }
                 Some(_) => Capacity::Available,
@@ -156,37 +167,39 @@ impl<'a> Standby<'a> {
             drop(stored);
 
             // Only a run that has a slot may hold its lease while it waits for its set (J10).
-            let mut run_permit = awaited_permit.take();
+            let mut run_permit = awaited_run_permit.take();
             if matches!(outlook.work, Work::StartRun) && slot.is_none() && run_permit.is_none() {
                 run_permit = scheduler.definition.settings.concurrency.try_acquire();
                 if run_permit.is_none() {
-                    drop(permit);
-                    awaited_permit = Some(Box::pin(scheduler.run_permit()).await);
+                    drop(start_permit);
+                    awaited_run_permit = Some(Box::pin(scheduler.run_permit()).await);
                     continue;
                 }
             }
 
             let step = outlook.next_step();
             // Start watching first, so that a holder that leaves right away isn't missed.
-            let members =
+            let mut members =
                 (step == Step::HoldEarly).then(|| Members::from_now(&scheduler.node.membership));
             let refusal = match step {
                 Step::Compete | Step::HoldEarly => match Box::pin(self.try_campaign()).await? {
                     Ok(leadership) => {
-                        let tenure = Tenure::OneAttempt { permit, slot, run_permit };
+                        let tenure = Tenure::OneAttempt { start_permit, slot, run_permit };
                         return Ok(Some((leadership, tenure)));
                     }
                     Err(refusal) => Some(refusal),
                 },
                 Step::Postpone | Step::Wait => {
                     // The startup is over, and no failed attempt is left to retry.
-                    self.attempts.succeeded();
+                    self.campaign_recovery.succeeded();
                     None
                 }
             };
-            drop((permit, slot, run_permit));
+            drop((start_permit, slot, run_permit));
 
-            let mut members = members.filter(|_| refusal == Some(Refusal::Held));
+            if refusal != Some(Refusal::Held) {
+                members = None;
+            }
             let wakeup = outlook.wakeup(refusal, &self.intervals());
             slot = tokio::select! {
                 biased;
@@ -210,11 +223,14 @@ impl<'a> Standby<'a> {
         let overdue_at = stored.and_then(|stored| stored.ledger.overdue_at);
         let defers = self.has_rival(stored).await && overdue_at.is_some_and(|at| view.now < at);
         let is_contested = self.is_contested(stored);
+
         let mut plan = scheduler.recover(stored, view);
         let attempt = plan.advance(view);
-        let must_describe = !std::mem::replace(&mut self.has_described, true)
+        let must_describe = !self.has_described
             && plan.record.ledger.description != definition.settings.description;
+        self.has_described = true;
         let is_up_to_date = stored == Some(&plan.record) && !must_describe;
+
         let next_due = || definition.calendar.next_after(view.now);
         let (work, deadline) = match attempt {
             None if is_up_to_date => {
@@ -237,25 +253,25 @@ impl<'a> Standby<'a> {
     fn is_contested(&mut self, stored: Option<&Record>) -> bool {
         let definition = &self.scheduler.definition;
         if definition.settings.in_set && stored.is_some_and(|stored| !definition.matches(stored)) {
-            self.mismatch_seen = Some(Instant::now());
+            self.last_mismatch = Some(Instant::now());
         }
-        self.mismatch_seen.is_some_and(|at| at.elapsed() < definition.ttl)
+        self.last_mismatch.is_some_and(|at| at.elapsed() < definition.ttl)
     }
 
     /// Waits for the deadline or a change. Returns sooner, with a slot, if one is free after the
     /// early start.
-    async fn wait(&self, wakeup: Wakeup, seen: &View) -> Option<SemaphorePermit<'a>> {
+    async fn wait(&self, wakeup: Wakeup, last_view: &View) -> Option<SemaphorePermit<'a>> {
         let Scheduler { node, views, .. } = self.scheduler;
         let Wakeup { deadline, early } = wakeup;
         let early = early.filter(|early| deadline.is_some_and(|deadline| early.at < deadline));
         let Some(EarlyStart { at, frequency }) = early else {
-            views.wait(deadline, seen).await;
+            views.wait(deadline, last_view).await;
             return None;
         };
-        views.wait(Some(at), seen).await;
+        views.wait(Some(at), last_view).await;
         tokio::select! {
             biased;
-            () = views.wait(deadline, seen) => None,
+            () = views.wait(deadline, last_view) => None,
             slot = node.schedules.slots.acquire(frequency) => slot,
         }
     }
@@ -267,17 +283,17 @@ impl<'a> Standby<'a> {
                 (kind.unwrap_or(ErrorKind::Indeterminate), source)
             }
             // See T9.
-            Err(AcquireError::Rejected { source, .. }) if self.attempts.has_started() => {
+            Err(AcquireError::Rejected { source, .. }) if self.campaign_recovery.has_started() => {
                 (ErrorKind::Rejected, source)
             }
             result => {
                 let leadership = result?;
-                self.attempts.succeeded();
+                self.campaign_recovery.succeeded();
                 return Ok(leadership.ok_or(Refusal::Held));
             }
         };
         debug!(name = %self.scheduler.keyspace, %error, "cannot acquire the schedule's lease");
-        self.attempts.failed(kind, &*error);
+        self.campaign_recovery.failed(kind, &*error);
         Ok(Err(Refusal::Unavailable))
     }
 
@@ -312,7 +328,11 @@ impl<'a> Standby<'a> {
         let interval = self.poll_interval();
         while let Ok((stored, view)) = self.read().await {
             self.has_rival(stored.as_ref()).await;
-            scheduler.known.lock().observe(&scheduler.definition.name, stored.as_ref(), &view);
+            scheduler.known_record.lock().observe(
+                &scheduler.definition.name,
+                stored.as_ref(),
+                &view,
+            );
             let start = stored
                 .and_then(|stored| stored.next)
                 .map_or(view.now, |due| scheduler.definition.start_time(due))
@@ -333,12 +353,13 @@ impl<'a> Standby<'a> {
         let scheduler = self.scheduler;
         let definition = &scheduler.definition;
         let Some(stored) = stored.filter(|stored| !definition.matches(stored)) else {
-            self.conflict = None;
+            self.logged_conflict = None;
             return false;
         };
         let Some(rival) = self.owner_of(stored).await else {
             return false;
         };
+
         let calendar = &definition.calendar;
         let text = format!(
             "schedule `{}` is `{}` ({}) here but `{}` ({}) on {rival}, whose version applies for \
@@ -351,9 +372,9 @@ impl<'a> Standby<'a> {
         );
         let failures = &scheduler.node.context.failures;
         failures.list(scheduler.keyspace.as_str(), &text, Listed::Briefly);
-        let theirs = (stored.cron.clone(), stored.time_zone.clone());
-        if self.conflict.as_ref() != Some(&theirs) {
-            self.conflict = Some(theirs);
+        let conflict = Conflict { cron: stored.cron.clone(), time_zone: stored.time_zone.clone() };
+        if self.logged_conflict.as_ref() != Some(&conflict) {
+            self.logged_conflict = Some(conflict);
             warn!("{text}");
         }
         true
@@ -376,9 +397,12 @@ impl<'a> Standby<'a> {
                 .find(|peer| peer.instance.to_string() == *writer)
                 .map(|peer| peer.id);
         }
+
         let key = Key::scoped(&context.group, "election", scheduler.keyspace.as_str());
         let read = context.backend.locks.as_ref()?.holder(&key);
-        let holder = call_within(request_timeout(context), read).await.ok()?.ok()??;
+        let Ok(Ok(Some(holder))) = call_within(request_timeout(context), read).await else {
+            return None;
+        };
         (is_duplicate || holder.owner != context.member_id).then_some(holder.owner)
     }
 }

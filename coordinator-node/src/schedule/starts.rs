@@ -16,7 +16,11 @@ pub(crate) struct Starts {
     lanes: [Semaphore; LANES],
 }
 
-pub(crate) type StartPermit<'a> = [SemaphorePermit<'a>; 2];
+/// Lets one run start.
+pub(crate) struct StartPermit<'a> {
+    _lane: SemaphorePermit<'a>,
+    _turn: SemaphorePermit<'a>,
+}
 
 impl Starts {
     pub(crate) const fn new() -> Self {
@@ -30,6 +34,7 @@ impl Starts {
     pub(crate) async fn acquire(&self, interval: Duration) -> Option<StartPermit<'_>> {
         let lane = interval.as_secs().max(1).ilog2() as usize;
         let front = self.lanes[lane.min(LANES - 1)].acquire().await.ok()?;
-        Some([front, self.turns.acquire().await.ok()?])
+        let turn = self.turns.acquire().await.ok()?;
+        Some(StartPermit { _lane: front, _turn: turn })
     }
 }

@@ -20,7 +20,7 @@ use super::plan::{Ending, Plan, later};
 use super::poller::View;
 use super::record::Attempt;
 use super::report::RunEntry;
-use super::scheduler::{Fitness, Scheduler, Tenure};
+use super::scheduler::{FailureHook, Fitness, Scheduler, Tenure};
 use super::writer::Writer;
 use crate::election::WorkResult;
 use crate::lease::LeaseState;
@@ -44,7 +44,10 @@ pub(super) struct Term<'a> {
 struct Running {
     /// Identifies the attempt in log messages.
     label: String,
-    began: (Timestamp, Instant),
+    /// When the attempt began, by the store's clock.
+    began: Timestamp,
+    /// Measures how long the attempt takes.
+    timer: Instant,
 }
 
 impl<'a> Term<'a> {
@@ -79,7 +82,7 @@ impl<'a> Term<'a> {
         let mut view = view?;
         let mut plan = scheduler.recover(stored.as_ref(), &view);
 
-        let mut announced = String::new();
+        let mut logged_status = String::new();
         let mut run_permit = match &mut self.tenure {
             Tenure::OneAttempt { run_permit, .. } => run_permit.take(),
             Tenure::Standing => None,
@@ -94,14 +97,14 @@ impl<'a> Term<'a> {
                 if run_permit.is_none() {
                     // The attempt isn't recorded yet, so the next leader can start it (J10).
                     self.writer.save(&mut plan.record).await?;
-                    let (permit, fresh) = tokio::select! {
+                    let (permit, fresh_view) = tokio::select! {
                         biased;
                         () = lease.draining() => return Ok(()),
                         () = scheduler.stop.clone() => return Ok(()),
                         waited = self.wait_for_run_permit() => waited?,
                     };
                     run_permit = Some(permit);
-                    view = fresh;
+                    view = fresh_view;
                     continue;
                 }
                 self.run(&mut plan, attempt, view.now, &work).await?;
@@ -113,12 +116,12 @@ impl<'a> Term<'a> {
             }
 
             let status = status_of(&plan);
-            if let Tenure::OneAttempt { permit, .. } = &mut self.tenure {
-                *permit = None;
+            if let Tenure::OneAttempt { start_permit, .. } = &mut self.tenure {
+                *start_permit = None;
                 debug!("schedule `{}` holds its lease and {status}", scheduler.definition.name);
-            } else if status != announced {
+            } else if status != logged_status {
                 info!("schedule `{}` {status}", scheduler.definition.name);
-                announced = status;
+                logged_status = status;
             }
             view = tokio::select! {
                 biased;
@@ -132,7 +135,7 @@ impl<'a> Term<'a> {
 
     /// Records whatever [`Self::lead`] couldn't because it was canceled.
     pub(super) async fn close(mut self) -> Option<Fitness> {
-        let record = self.scheduler.known.lock().record.clone();
+        let record = self.scheduler.known_record.lock().record.clone();
         let token = self.writer.token().get();
         if let Some(record) = record.filter(|record| record.ledger.revision.token == token) {
             let mut plan = Plan::new(&self.scheduler.definition, record);
@@ -167,18 +170,18 @@ impl<'a> Term<'a> {
     fn wait(
         &mut self,
         deadline: Option<Timestamp>,
-        seen: View,
+        last_view: View,
     ) -> Precompiled<'_, Result<View, BoxError>> {
         Precompiled::new(async move {
-            self.scheduler.views.wait(deadline, &seen).await;
+            self.scheduler.views.wait(deadline, &last_view).await;
             self.prepare_attempt().await
         })
     }
 
     fn wait_for_run_permit(&mut self) -> Precompiled<'_, Result<(RunPermit, View), BoxError>> {
         Precompiled::new(async move {
-            if let Tenure::OneAttempt { permit, .. } = &mut self.tenure {
-                *permit = None;
+            if let Tenure::OneAttempt { start_permit, .. } = &mut self.tenure {
+                *start_permit = None;
             }
             let permit = self.scheduler.run_permit().await;
             Ok((permit, self.prepare_attempt().await?))
@@ -186,8 +189,8 @@ impl<'a> Term<'a> {
     }
 
     async fn prepare_attempt(&mut self) -> Result<View, BoxError> {
-        if let Tenure::OneAttempt { permit, .. } = &mut self.tenure {
-            *permit = self.scheduler.turn().await;
+        if let Tenure::OneAttempt { start_permit, .. } = &mut self.tenure {
+            *start_permit = self.scheduler.turn().await;
         }
         // The load checks that the store is responding. Otherwise, an unconfirmed save could record
         // a run that never starts.
@@ -206,7 +209,7 @@ impl<'a> Term<'a> {
             *slot = None;
         }
         let mut undo = plan.record.clone();
-        let began = (now, Instant::now());
+        let timer = Instant::now();
         plan.start(attempt, self.writer.token().get(), now);
         // The store must confirm the start before the work begins (J1).
         self.writer.save_start(&mut plan.record, &mut undo).await?;
@@ -220,12 +223,12 @@ impl<'a> Term<'a> {
         self.writer.remember(&plan.record);
         let label = label(&self.scheduler.definition.name, attempt);
         info!("{label} started");
-        self.running = Some(Running { label, began });
+        self.running = Some(Running { label, began: now, timer });
         let next = plan.record.next;
         let (mut ending, fitness) = tokio::select! {
             biased;
             ended = attempt::run(self.scheduler, self.lease, attempt, now, next, work) => ended,
-            never = release_permit(&mut self.tenure) => match never {},
+            never = release_start_permit(&mut self.tenure) => match never {},
         };
         self.fitness = Some(fitness);
         if ending.declined && self.scheduler.have_all_peers_declined(attempt).await {
@@ -236,11 +239,10 @@ impl<'a> Term<'a> {
     }
 
     fn finish(&mut self, plan: &mut Plan<'_>, ending: &Ending) {
-        let Some(Running { label, began: (began, timer) }) = self.running.take() else {
+        let Some(Running { label, began, timer }) = self.running.take() else {
             return;
         };
-        let took = timer.elapsed();
-        let took = Duration::new(took.as_secs(), took.subsec_millis() * 1_000_000);
+        let took = truncate_to_millis(timer.elapsed());
         let ended = later(began, took);
         plan.finish(ending, Some(ended));
 
@@ -248,14 +250,16 @@ impl<'a> Term<'a> {
         let name = self.scheduler.election.name();
         let Some(detail) = &ending.detail else {
             failures.restarted(&name);
-            return info!("{label} succeeded in {took:?}");
+            info!("{label} succeeded in {took:?}");
+            return;
         };
         // Other members take the later runs, so this one may never see the failure clear.
         let moves_on =
             self.scheduler.definition.settings.spread || self.fitness != Some(Fitness::Fit);
         let listed = if moves_on { Listed::Briefly } else { Listed::UntilRestart };
         failures.list(&name, detail, listed);
-        let then = match &plan.record.ledger.retry {
+
+        let retry_note = match &plan.record.ledger.retry {
             Some(_) if ending.declined => "; another member will try, if there is one".to_owned(),
             Some(retry) if retry.not_before > ended => {
                 format!("; retrying in {:#}", retry.not_before.duration_since(ended))
@@ -264,11 +268,11 @@ impl<'a> Term<'a> {
             None => String::new(),
         };
         if ending.outcome == Outcome::Interrupted {
-            warn!("{label} was interrupted after {took:?}: {detail}{then}");
+            warn!("{label} was interrupted after {took:?}: {detail}{retry_note}");
         } else if ending.outcome == Outcome::TimedOut {
-            warn!("{label} {detail}{then}");
+            warn!("{label} {detail}{retry_note}");
         } else {
-            warn!("{label} failed after {took:?}: {detail}{then}");
+            warn!("{label} failed after {took:?}: {detail}{retry_note}");
         }
         self.report(plan);
     }
@@ -277,9 +281,9 @@ impl<'a> Term<'a> {
     /// but not lose it (J8).
     fn report(&self, plan: &mut Plan<'_>) {
         plan.log_warnings();
-        for (entry, will_retry) in plan.take_failures() {
-            if let Some(notify) = &self.scheduler.on_failure {
-                notify.0(&RunEntry::new(entry), will_retry);
+        for failure in plan.take_failures() {
+            if let Some(FailureHook(notify)) = &self.scheduler.on_failure {
+                notify(&RunEntry::new(failure.entry), failure.will_retry);
             }
         }
     }
@@ -297,12 +301,16 @@ async fn view_for_attempt(scheduler: &Scheduler) -> Result<View, BoxError> {
     Ok(view)
 }
 
-async fn release_permit(tenure: &mut Tenure<'_>) -> Infallible {
-    if let Tenure::OneAttempt { permit, .. } = tenure {
+async fn release_start_permit(tenure: &mut Tenure<'_>) -> Infallible {
+    if let Tenure::OneAttempt { start_permit, .. } = tenure {
         sleep(STARTUP_TIME).await;
-        *permit = None;
+        *start_permit = None;
     }
     pending().await
+}
+
+fn truncate_to_millis(duration: Duration) -> Duration {
+    Duration::new(duration.as_secs(), duration.subsec_millis() * 1_000_000)
 }
 
 fn label(name: &str, attempt: &Attempt) -> String {

@@ -77,7 +77,7 @@ impl<'a> Writer<'a> {
     }
 
     pub(super) fn remember(&self, record: &Record) {
-        self.scheduler.known.lock().record = Some(record.clone());
+        self.scheduler.known_record.lock().record = Some(record.clone());
     }
 
     /// Makes one attempt to save a record after the term has ended. This is safe without the lease
@@ -137,7 +137,7 @@ impl<'a> Writer<'a> {
                 Save::Fenced { by: None } => drop(self.load().await?),
             }
         }
-        scheduler.known.lock().confirmed = record.ledger.revision;
+        scheduler.known_record.lock().confirmed = record.ledger.revision;
         self.stored = Some(record.clone());
         Ok(())
     }

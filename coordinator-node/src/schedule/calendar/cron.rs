@@ -12,12 +12,22 @@ const EXPECTED_NICKNAME: &str = "expected @hourly, @daily, @midnight, @weekly, @
 const NO_REBOOT: &str = "a fleet has no single boot time; start the job from your service \
     manager, under a lock or an election if only one copy may run";
 
+const DAY_FIELD: usize = 3;
+const WEEKDAY_FIELD: usize = 5;
+
+/// Which fields a date must match to be due.
+#[derive(Clone, Copy, PartialEq)]
+enum DateMatch {
+    DayOrWeekday,
+    DayAndWeekday,
+}
+
 pub(super) fn parse(words: &[&str]) -> Result<Cron, String> {
     match words {
         [first, ..] if first.eq_ignore_ascii_case("@reboot") => Err(NO_REBOOT.into()),
-        [first, ..] if first.starts_with('@') => {
-            parser(false).parse(&words.join(" ")).map_err(|_| EXPECTED_NICKNAME.into())
-        }
+        [first, ..] if first.starts_with('@') => parser(DateMatch::DayOrWeekday)
+            .parse(&words.join(" "))
+            .map_err(|_| EXPECTED_NICKNAME.into()),
         _ => match words.len() {
             5 => parse_fields(&[&["0"], words].concat()),
             6 | 7 => parse_fields(words),
@@ -34,8 +44,9 @@ fn parse_fields(words: &[&str]) -> Result<Cron, String> {
         .map(|(index, text)| normalize(index, text))
         .collect::<Result<Vec<_>, _>>()?;
     // As in Vixie cron, the day and weekday must both match if either starts with `*`.
-    let both = words[3].starts_with('*') || words[5].starts_with('*');
-    parser(both).parse(&fields.join(" ")).map_err(|_| EXPECTED_FIELDS.into())
+    let has_wildcard = words[DAY_FIELD].starts_with('*') || words[WEEKDAY_FIELD].starts_with('*');
+    let date_match = if has_wildcard { DateMatch::DayAndWeekday } else { DateMatch::DayOrWeekday };
+    parser(date_match).parse(&fields.join(" ")).map_err(|_| EXPECTED_FIELDS.into())
 }
 
 /// Validates a field, and rewrites it in the syntax that croner accepts.
@@ -46,16 +57,16 @@ fn normalize(index: usize, text: &str) -> Result<String, String> {
     // croner's errors don't identify the field, so try each one separately.
     let mut alone = ["*"; FIELDS.len()];
     alone[index] = &expanded;
-    match parser(false).parse(&alone.join(" ")) {
+    match parser(DateMatch::DayOrWeekday).parse(&alone.join(" ")) {
         Ok(_) => Ok(expanded),
         Err(_) => Err(field.explain(text)),
     }
 }
 
-fn parser(day_and_weekday: bool) -> CronParser {
+fn parser(date_match: DateMatch) -> CronParser {
     // As in Vixie cron, `30 2,14 * * *` specifies fixed times, which a DST change must not skip.
     CronParser::builder()
         .fixed_time_rule(FixedTimeRule::NoWildcard)
-        .dom_and_dow(day_and_weekday)
+        .dom_and_dow(date_match == DateMatch::DayAndWeekday)
         .build()
 }

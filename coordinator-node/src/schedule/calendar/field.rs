@@ -2,6 +2,9 @@
 
 use coordinator_core::__private::excerpt;
 
+/// The characters that can separate the values in a field.
+const SEPARATORS: [char; 5] = [',', '-', '/', '#', '+'];
+
 pub(super) struct Field {
     name: &'static str,
     min: u64,
@@ -63,11 +66,13 @@ impl Field {
             entries.next();
         }
         let invalid_step = entries
-            .filter_map(|entry| number(entry.split_once('/')?.1))
+            .filter_map(|entry| entry.split_once('/'))
+            .filter_map(|(_range, step)| number(step))
             .find(|step| !(1..=cycle).contains(step));
         let Some(step) = invalid_step else {
             return Ok(());
         };
+
         let limit = format!("a step in the {} field must be between 1 and {cycle}", self.name);
         Err(match (step, self.unit) {
             (0, _) => limit,
@@ -104,7 +109,8 @@ impl Field {
     fn expand_wrapping_range(&self, entry: &str) -> Option<String> {
         let (range, suffix) = entry.split_at(entry.find(['/', '#']).unwrap_or(entry.len()));
         let (start, end) = range.split_once('-')?;
-        let (start, end) = (self.value(start)?, self.value(end)?);
+        let start = self.value(start)?;
+        let end = self.value(end)?;
         let cycle = self.cycle?;
         let step = match suffix.strip_prefix('/') {
             Some(step) => step.split('#').next()?.parse().ok()?,
@@ -113,6 +119,7 @@ impl Field {
         if start <= end || step == 0 {
             return None;
         }
+
         let entries: Vec<_> = (start..=end + cycle)
             .step_by(step)
             .map(|value| {
@@ -146,7 +153,7 @@ impl Field {
 
     fn abbreviate(&self, text: &str) -> String {
         let shorten = |part: &str| {
-            let word = part.trim_end_matches([',', '-', '/', '#', '+']);
+            let word = part.trim_end_matches(SEPARATORS);
             let full_name = self
                 .names
                 .iter()
@@ -156,7 +163,7 @@ impl Field {
                 None => part.into(),
             }
         };
-        text.split_inclusive([',', '-', '/', '#', '+']).map(shorten).collect()
+        text.split_inclusive(SEPARATORS).map(shorten).collect()
     }
 
     fn value(&self, text: &str) -> Option<u64> {
@@ -169,5 +176,8 @@ impl Field {
 }
 
 fn number(text: &str) -> Option<u64> {
-    text.parse().ok().filter(|_| !text.starts_with('+'))
+    if text.starts_with('+') {
+        return None;
+    }
+    text.parse().ok()
 }

@@ -60,19 +60,20 @@ pub(super) fn first_due(cron: &Cron, zone: &TimeZone, mut from: Timestamp) -> Op
             .filter(|local| i32::from(local.year()) < croner::YEAR_UPPER_LIMIT);
         // A match before `from` is in the gap that ends there.
         let due = local.and_then(|local| Some(offset.to_timestamp(local).ok()?.max(from)));
-        let end =
+
+        let period_end =
             zone.following(from).map(|transition| transition.timestamp()).find(|time| *time > from);
-        let Some(end) = end else {
+        let Some(period_end) = period_end else {
             return due;
         };
-        if due.is_some_and(|due| due < end) {
+        if due.is_some_and(|due| due < period_end) {
             return due;
         }
-        from = if end.duration_since(from) < MAX_SHIFT {
+        from = if period_end.duration_since(from) < MAX_SHIFT {
             // The clock may go back to before `start`, where we haven't searched.
-            end
+            period_end
         } else {
-            end.max(due?.checked_sub(MAX_SHIFT).ok()?)
+            period_end.max(due?.checked_sub(MAX_SHIFT).ok()?)
         };
     }
 }

@@ -87,10 +87,10 @@ impl Crontabs {
         let now = self.now().await?;
         let control = self.control("");
         self.within_timeout(control.edit::<Requests, _>(|rows| {
-            for (name, former) in pairs {
-                let since = rows.get(former).and_then(|row| row.pause);
+            for (name, predecessor) in pairs {
+                let paused_at = rows.get(predecessor).and_then(|row| row.pause);
                 let requests = rows.entry(name.clone()).or_default();
-                if !requests.is_paused() && requests.resume <= since {
+                if !requests.is_paused() && requests.resume <= paused_at {
                     requests.pause = Some(stamp(requests.resume, now));
                 }
             }
@@ -109,7 +109,7 @@ impl Crontabs {
         let reading = &self.reading().await?;
         let tables = self.control("");
 
-        let jobs: Vec<_> = stream::iter(jobs)
+        let deletions: Vec<_> = stream::iter(jobs)
             .map(|(name, origin)| async move {
                 let delete = self.delete_record(&name, origin.retired, reading.view(&name));
                 Result::Ok(self.within_timeout(delete).await?.then_some((name, origin)))
@@ -117,17 +117,17 @@ impl Crontabs {
             .buffered(CONCURRENT_READS)
             .try_collect()
             .await?;
-        let mut jobs: BTreeMap<_, _> = jobs.into_iter().flatten().collect();
+        let mut purged: BTreeMap<_, _> = deletions.into_iter().flatten().collect();
 
         let unlist =
-            tables.edit::<Listing, _>(|rows| rows.retain(|name, _| !jobs.contains_key(name)));
+            tables.edit::<Listing, _>(|rows| rows.retain(|name, _| !purged.contains_key(name)));
         self.within_timeout(unlist).await?;
 
         let restored: BTreeSet<_> = self
             .edit(|rows| {
-                rows.retain(|name, row| jobs.get(name) != Some(row));
+                rows.retain(|name, row| purged.get(name) != Some(row));
                 relink(rows);
-                jobs.keys().filter(|name| rows.contains_key(*name)).cloned().collect()
+                purged.keys().filter(|name| rows.contains_key(*name)).cloned().collect()
             })
             .await?;
         let relist = tables.edit(|rows| {
@@ -137,11 +137,11 @@ impl Crontabs {
         });
         self.within_timeout(relist).await?;
 
-        jobs.retain(|name, _| !restored.contains(name));
+        purged.retain(|name, _| !restored.contains(name));
         let clear =
-            tables.edit::<Requests, _>(|rows| rows.retain(|name, _| !jobs.contains_key(name)));
+            tables.edit::<Requests, _>(|rows| rows.retain(|name, _| !purged.contains_key(name)));
         self.within_timeout(clear).await?;
-        Ok(jobs.len())
+        Ok(purged.len())
     }
 
     /// Returns `false` if the schedule is in use. A program other than `cron` may have taken it over.

@@ -31,7 +31,9 @@ impl<'a> Plan<'a> {
     ) -> Self {
         let mut record = record.unwrap_or_else(|| new_record(definition, view, started));
         let doubt = record.ledger.doubt.take();
-        record.after = doubt.map_or(record.after, |doubt| doubt.after);
+        if let Some(doubt) = doubt {
+            record.after = doubt.after;
+        }
         let mut plan = Self::new(definition, record);
         let reported = view.intact_since.filter(|at| Some(*at) != plan.record.ledger.intact_since);
         let lost_at =
@@ -63,13 +65,15 @@ impl<'a> Plan<'a> {
         if let Some(due) = ledger.manual_run
             && ledger.runs.iter().all(|run| run.due != due)
         {
-            let entry = Attempt::first(due, true).entry(Outcome::Unknown);
+            let entry = Attempt::manual(due).entry(Outcome::Unknown);
             self.add_unstarted(entry, "an older version rewrote the schedule's record");
         }
     }
 
     fn close_abandoned_attempt(&mut self) {
-        if let (Some(_), Some(last)) = (&self.record.ledger.running, &self.record.last) {
+        if self.record.ledger.running.is_some()
+            && let Some(last) = &self.record.last
+        {
             self.warnings.push(format!(
                 "was interrupted on {} during the run due at {}",
                 last.member, last.due
@@ -82,17 +86,19 @@ impl<'a> Plan<'a> {
     /// be the same local time that just ran.
     fn adopt_local_tzdata(&mut self, now: Timestamp) {
         let after = self.record.after;
-        let theirs = self.record.ledger.offset;
+        let stored_offset = self.record.ledger.offset;
         self.move_to(after);
-        let Some((theirs, ours)) = theirs.zip(self.record.ledger.offset) else {
+        let (Some(stored_offset), Some(local_offset)) = (stored_offset, self.record.ledger.offset)
+        else {
             return;
         };
-        if theirs != ours {
+        if stored_offset != local_offset {
             let text = "has members with different time zone rules; update tzdata on all of them";
             self.warnings.push(text.into());
-            let again = later(after, Duration::from_secs(theirs.abs_diff(ours).into()));
-            if theirs > ours && self.record.next == Some(again) {
-                self.mark_spent((after, again), now);
+            let same_local_time =
+                later(after, Duration::from_secs(stored_offset.abs_diff(local_offset).into()));
+            if stored_offset > local_offset && self.record.next == Some(same_local_time) {
+                self.mark_spent((after, same_local_time), now);
             }
         }
     }
@@ -105,10 +111,10 @@ impl<'a> Plan<'a> {
         if let Some(first) = self.record.next.filter(|next| *next <= now) {
             let old = Calendar::new(&self.record.cron, &self.record.time_zone).ok();
             let last = old.as_ref().map_or(first, |old| old.latest(first, now));
-            after = match earlier(last, SECOND) {
-                before if new.next_after(before) == Some(last) => before,
-                _ => after.max(last),
-            };
+            let before_last = earlier(last, SECOND);
+            let is_due_under_both = new.next_after(before_last) == Some(last);
+            after = if is_due_under_both { before_last } else { after.max(last) };
+
             let (outcome, reason) = if Some(first) <= lost_at {
                 (Outcome::Unknown, DATA_LOSS)
             } else {
@@ -122,6 +128,7 @@ impl<'a> Plan<'a> {
                 self.add_unstarted(missed, reason);
             }
         }
+
         let old_cron = std::mem::replace(&mut self.record.cron, new.expression().into());
         let old_zone = std::mem::replace(&mut self.record.time_zone, new.time_zone().into());
         // Editing a row of a set is routine.
@@ -141,16 +148,20 @@ impl<'a> Plan<'a> {
         if let Some(retry) = ledger.retry.take_if(|retry| retry.not_before <= lost_at) {
             unknown.push(retry.entry(Outcome::Unknown));
         }
+
         ledger.requests.run = ledger.requests.run.max(view.requests.run);
         // A request's time is in the future if an earlier request was made under a wrong clock.
         let predates_loss = |at: &Timestamp| *at <= lost_at || *at > view.now;
         if let Some(at) = ledger.requested_run().filter(predates_loss) {
             ledger.manual_run = Some(at);
-            unknown.push(Attempt::first(at, true).entry(Outcome::Unknown));
+            unknown.push(Attempt::manual(at).entry(Outcome::Unknown));
         }
+
         let requests = ledger.requests.merge(view.requests);
-        let paused_at = requests.pause.filter(|_| requests.is_paused());
-        let until = paused_at.map_or(lost_at, |at| at.min(lost_at));
+        let until = match requests.pause {
+            Some(paused_at) if requests.is_paused() => paused_at.min(lost_at),
+            Some(_) | None => lost_at,
+        };
         if let Some(entry) = self.pending(&self.definition.calendar, until, Outcome::Unknown) {
             self.move_to(entry.last_due());
             unknown.push(entry);
@@ -177,7 +188,8 @@ impl<'a> Plan<'a> {
             number: retries.saturating_add(1).saturating_add(entry.attempt.max(1)),
             retries_used: retries,
             not_before: now,
-            ..Attempt::first(entry.last_due(), entry.manual)
+            manual: entry.manual,
+            ..Attempt::scheduled(entry.last_due())
         })
     }
 
@@ -191,21 +203,22 @@ impl<'a> Plan<'a> {
         let Some(upcoming) = upcoming.filter(|due| *due <= after) else {
             return;
         };
+
         let ledger = &self.record.ledger;
-        let range =
+        let skipped_range =
             |run: &Entry| (run.outcome == Outcome::Skipped).then(|| (run.due, run.last_due()));
         let skipped = ledger
             .runs
             .iter()
             .rev()
-            .filter_map(range)
+            .filter_map(skipped_range)
             .chain(ledger.longest_skip)
             .find(|(first, last)| (*first..=*last).contains(&upcoming));
         if let Some((first, last)) = skipped
             && self.mark_spent((last, after), now)
         {
             let ledger = &mut self.record.ledger;
-            ledger.runs.retain(|run| range(run) != skipped);
+            ledger.runs.retain(|run| skipped_range(run) != skipped);
             ledger.longest_skip = None;
             ledger.last_success.take_if(|at| *at > now);
             self.move_to(earlier(first, SECOND));
@@ -235,12 +248,15 @@ impl<'a> Plan<'a> {
 }
 
 fn new_record(definition: &Definition, view: &View, started: Timestamp) -> Record {
-    // Catch up on runs that were due while this member waited, unless the store can't tell us
-    // whether it has lost the record since then.
-    let after = view.intact_since.map_or(view.now, |_| started);
     let inherited =
         definition.settings.starts_after.filter(|at| *at >= earlier(view.now, MAX_INHERITED_DELAY));
-    let after = inherited.map_or(after, |at| at.min(view.now));
+    let after = match inherited {
+        Some(starts_after) => starts_after.min(view.now),
+        // Catch up on runs that were due while this member waited, unless the store can't tell us
+        // whether it has lost the record since then.
+        None if view.intact_since.is_some() => started,
+        None => view.now,
+    };
     let mut record = Record {
         cron: definition.calendar.expression().into(),
         time_zone: definition.calendar.time_zone().into(),

@@ -11,13 +11,19 @@ use crate::schedule::record::{Attempt, Entry};
 pub(super) const SUPERSEDED: &str = "the next run comes first";
 const TOO_LATE: &str = "it would start too late";
 
+/// A failure that is ready to be reported.
+pub(in crate::schedule) struct Failure {
+    pub(in crate::schedule) entry: Entry,
+    pub(in crate::schedule) will_retry: bool,
+}
+
 impl Plan<'_> {
-    /// Returns the failures since the last call, each with whether its run still has a retry.
-    pub(in crate::schedule) fn take_failures(&mut self) -> impl Iterator<Item = (Entry, bool)> {
-        let retried = self.record.ledger.retry.as_ref().map(|retry| retry.due);
+    /// Returns the failures since the last call.
+    pub(in crate::schedule) fn take_failures(&mut self) -> impl Iterator<Item = Failure> {
+        let retry_due = self.record.ledger.retry.as_ref().map(|retry| retry.due);
         self.failures.drain(..).map(move |entry| {
-            let will_retry = retried == Some(entry.last_due());
-            (entry, will_retry)
+            let will_retry = retry_due == Some(entry.last_due());
+            Failure { entry, will_retry }
         })
     }
 
@@ -28,25 +34,25 @@ impl Plan<'_> {
     }
 
     /// Plans the next attempt, if the settings allow one and it will be able to start.
-    pub(super) fn plan_retry(&mut self, mut next: Attempt, outcome: Outcome, ended: Timestamp) {
+    pub(super) fn plan_retry(&mut self, mut retry: Attempt, outcome: Outcome, ended: Timestamp) {
         let settings = &self.definition.settings;
         let delay = match outcome {
-            Outcome::Failed | Outcome::TimedOut => settings.backoff(next.retries_used),
+            Outcome::Failed | Outcome::TimedOut => settings.backoff(retry.retries_used),
             Outcome::Interrupted => {
-                (next.retries_used < settings.interrupted_retries()).then_some(Duration::ZERO)
+                (retry.retries_used < settings.interrupted_retries()).then_some(Duration::ZERO)
             }
             Outcome::Running | Outcome::Succeeded | Outcome::Skipped | Outcome::Unknown => None,
         };
         let Some(delay) = delay else { return };
-        next.retries_used += 1;
-        next.not_before = later(ended, delay);
-        next.declined_by.clear();
-        if self.is_too_late(&next, next.not_before) {
-            self.warn_given_up(&next, TOO_LATE);
-        } else if self.next_start(ended).is_some_and(|at| at <= next.not_before) {
-            self.warn_given_up(&next, SUPERSEDED);
+        retry.retries_used += 1;
+        retry.not_before = later(ended, delay);
+        retry.declined_by.clear();
+        if self.is_too_late(&retry, retry.not_before) {
+            self.warn_given_up(&retry, TOO_LATE);
+        } else if self.next_start(ended).is_some_and(|at| at <= retry.not_before) {
+            self.warn_given_up(&retry, SUPERSEDED);
         } else {
-            self.record.ledger.retry = Some(next);
+            self.record.ledger.retry = Some(retry);
         }
     }
 
@@ -76,7 +82,7 @@ impl Plan<'_> {
     fn give_up(&mut self, retry: &Attempt, reason: &str) {
         self.warn_given_up(retry, reason);
         let ledger = &self.record.ledger;
-        let last = ledger
+        let last_attempt = ledger
             .runs
             .iter()
             .rev()
@@ -84,7 +90,7 @@ impl Plan<'_> {
             .find(|run| run.last_due() == retry.due)
             .cloned();
         // A short history may have dropped the attempt.
-        let mut entry = last.unwrap_or_else(|| retry.entry(Outcome::Unknown));
+        let mut entry = last_attempt.unwrap_or_else(|| retry.entry(Outcome::Unknown));
         let mut details = Vec::from_iter(entry.detail.take());
         details.push(format!("not retried because {reason}"));
         entry.detail = Some(details.join("; "));

@@ -89,7 +89,7 @@ impl PlannerTerm {
         let mut old = self.reported.lock();
         for (row, error) in &new.rows {
             if old.rows.get(row) != Some(error) {
-                error!(%name, "{}", describe((row, error)));
+                error!(%name, "{}", describe(row, error));
             }
         }
         if new.removal != old.removal
@@ -97,6 +97,7 @@ impl PlannerTerm {
         {
             error!(%name, "{problem}");
         }
+
         if new.rows != old.rows {
             reader.published.report_items(&new.rows);
         }
@@ -117,10 +118,13 @@ impl Drop for PlannerTerm {
 
 impl Problems {
     fn first(&self) -> Option<String> {
-        self.rows.first_key_value().map(describe).or_else(|| self.removal.clone())
+        match self.rows.first_key_value() {
+            Some((row, error)) => Some(describe(row, error)),
+            None => self.removal.clone(),
+        }
     }
 }
 
-fn describe((row, error): (&String, &String)) -> String {
+fn describe(row: &str, error: &str) -> String {
     format!("`{}` won't run: {error}", excerpt(row))
 }
