@@ -165,7 +165,7 @@ impl GroupState {
         let prefix = Topic::named(scoped(&self.context.group, "topic", ""));
         let Some(topics) = store.call(|| bus.__stored_topics(&prefix), BusError::kind).await?
         else {
-            return Ok((!bus.capabilities().durable).then(Vec::new));
+            return Ok(if bus.capabilities().durable { None } else { Some(Vec::new()) });
         };
         let names = topics
             .iter()

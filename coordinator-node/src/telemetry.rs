@@ -77,33 +77,33 @@ metrics! {
 }
 
 #[cfg(feature = "metrics")]
-fn labels(labels: &[(&'static str, &str)]) -> Vec<metrics::Label> {
+fn owned_labels(labels: &[(&'static str, &str)]) -> Vec<metrics::Label> {
     labels.iter().map(|(name, value)| metrics::Label::new(*name, (*value).to_owned())).collect()
 }
 
 /// Adds to a counter.
-pub(crate) fn count(metric: Metric, by: u64, with: &[(&'static str, &str)]) {
+pub(crate) fn count(metric: Metric, amount: u64, labels: &[(&'static str, &str)]) {
     debug_assert!(matches!(metric.kind, MetricKind::Counter));
     #[cfg(feature = "metrics")]
-    metrics::counter!(metric.name, labels(with)).increment(by);
+    metrics::counter!(metric.name, owned_labels(labels)).increment(amount);
     #[cfg(not(feature = "metrics"))]
-    let _ = (metric, by, with);
+    let _ = (metric, amount, labels);
 }
 
 /// Sets a gauge.
-pub(crate) fn gauge(metric: Metric, to: f64, with: &[(&'static str, &str)]) {
+pub(crate) fn gauge(metric: Metric, value: f64, labels: &[(&'static str, &str)]) {
     debug_assert!(matches!(metric.kind, MetricKind::Gauge));
     #[cfg(feature = "metrics")]
-    metrics::gauge!(metric.name, labels(with)).set(to);
+    metrics::gauge!(metric.name, owned_labels(labels)).set(value);
     #[cfg(not(feature = "metrics"))]
-    let _ = (metric, to, with);
+    let _ = (metric, value, labels);
 }
 
 /// Records a value in a histogram.
-pub(crate) fn observe(metric: Metric, value: f64, with: &[(&'static str, &str)]) {
+pub(crate) fn observe(metric: Metric, value: f64, labels: &[(&'static str, &str)]) {
     debug_assert!(matches!(metric.kind, MetricKind::Histogram));
     #[cfg(feature = "metrics")]
-    metrics::histogram!(metric.name, labels(with)).record(value);
+    metrics::histogram!(metric.name, owned_labels(labels)).record(value);
     #[cfg(not(feature = "metrics"))]
-    let _ = (metric, value, with);
+    let _ = (metric, value, labels);
 }

@@ -37,8 +37,10 @@ pub(super) struct Users {
 impl Users {
     /// Returns the time until the group is idle, if only evicted members are left.
     fn idle_in(&self) -> Option<Duration> {
-        let longest = self.evicted.iter().copied().max();
-        longest.filter(|_| self.evicted.len() == self.names.len())
+        if self.evicted.len() != self.names.len() {
+            return None;
+        }
+        self.evicted.iter().copied().max()
     }
 }
 
@@ -48,7 +50,7 @@ pub(super) async fn users(store: &Store<'_>) -> Result<Users> {
     let snapshot =
         store.call(|| store.members.snapshot(store.group), MembershipError::kind).await?;
     let mut prefix = scoped(store.group, "", "");
-    prefix.pop();
+    prefix.pop(); // keep only one slash, to match every kind of lease
     let prefix = Key::from(prefix);
     let holders = store.call(|| store.locks.holders(&prefix), LockError::kind).await?;
 
@@ -124,8 +126,9 @@ pub(super) async fn ensure_unused(store: &Store<'_>, mark: &Mark, id: u64) -> Re
 
 /// Checks every record against the store's limits, and the file's tokens against its clock (Z5).
 pub(super) async fn ensure_fits(store: &Store<'_>, file: &ExportFile) -> Result<()> {
-    let highest = file.contents.highest;
-    let lag = Duration::from_millis(highest.saturating_sub(store.time().await?.unix_millis));
+    let high_water_mark = file.contents.high_water_mark;
+    let lag =
+        Duration::from_millis(high_water_mark.saturating_sub(store.time().await?.unix_millis));
     if lag > MAX_CLOCK_LAG {
         return Err(StateError::rejected(format!(
             "{}'s clock is {}s behind the source's clock or fencing tokens, so new tokens would \
@@ -135,18 +138,18 @@ pub(super) async fn ensure_fits(store: &Store<'_>, file: &ExportFile) -> Result<
         )));
     }
 
-    let too_much = |problem| {
+    let exceeds_limits = |problem| {
         StateError::rejected(format!("the group exceeds {}'s limits: {problem}", store.name))
     };
     let limit = store.assignments.max_document_bytes();
     // The traits don't describe these two limits: Postgres can't store NUL, and a store that escapes
     // positions may run out of room.
     let mut with_nul = None;
-    let mut widest = None;
-    let mut width = MAX_POSITION_BYTES;
+    let mut largest = None;
+    let mut max_escaped_bytes = MAX_POSITION_BYTES;
     for record in file.records()? {
         let record = record?;
-        record.document(FencingToken::new(highest), limit).map_err(too_much)?;
+        record.document(FencingToken::new(high_water_mark), limit).map_err(exceeds_limits)?;
         let name = record.name();
         let position = match &record {
             Record::Checkpoint(entry) => entry.position.as_deref().unwrap_or_default(),
@@ -158,21 +161,21 @@ pub(super) async fn ensure_fits(store: &Store<'_>, file: &ExportFile) -> Result<
                 Position::new("\0"),
             ));
         }
-        let escaped = serde_json::to_string(position).map_or(0, |json| json.len());
-        if escaped > width {
-            width = escaped;
-            widest = Some((
+        let escaped_bytes = serde_json::to_string(position).map_or(0, |json| json.len());
+        if escaped_bytes > max_escaped_bytes {
+            max_escaped_bytes = escaped_bytes;
+            largest = Some((
                 format!("keyspace {name:?} has a position that is too large"),
                 Position::new(position),
             ));
         }
     }
 
-    for sample in [with_nul, widest] {
+    for sample in [with_nul, largest] {
         if let Some((problem, position)) = sample
             && !accepts(store, position).await?
         {
-            return Err(too_much(problem));
+            return Err(exceeds_limits(problem));
         }
     }
     Ok(())

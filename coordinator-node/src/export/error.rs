@@ -4,7 +4,7 @@ use coordinator_core::__private::excerpt;
 use coordinator_core::{BoxError, Group, with_causes};
 
 /// The number of names that a message shows.
-const LISTED: usize = 10;
+const MAX_LISTED: usize = 10;
 
 /// An error exporting, importing or moving a group.
 #[derive(Debug, thiserror::Error)]
@@ -85,9 +85,9 @@ impl StateError {
 }
 
 pub(super) fn listed(names: &[String]) -> String {
-    let mut shown: Vec<_> = names.iter().take(LISTED).map(|name| excerpt(name)).collect();
-    if names.len() > LISTED {
-        shown.push(format!("and {} more", names.len() - LISTED).into());
+    let mut shown: Vec<_> = names.iter().take(MAX_LISTED).map(|name| excerpt(name)).collect();
+    if names.len() > MAX_LISTED {
+        shown.push(format!("and {} more", names.len() - MAX_LISTED).into());
     }
     shown.join(", ")
 }

@@ -47,9 +47,9 @@ pub(super) struct Contents {
     pub(super) summary: Summary,
     pub(super) records: u64,
     /// The number of checkpoint records, which also hold schedules and history.
-    pub(super) entries: u64,
+    pub(super) checkpoint_records: u64,
     /// The source's clock in milliseconds, or the highest known token if that is higher.
-    pub(super) highest: u64,
+    pub(super) high_water_mark: u64,
     /// Covers only the records, so two exports of an unchanged group have the same one.
     pub(super) digest: u64,
     pub(super) checksum: u64,
@@ -107,10 +107,10 @@ impl<'a> Writer<'a> {
                 is_backup: header.backup,
                 ..Summary::default()
             },
-            highest: header.highest_token.max(clock),
+            high_water_mark: header.highest_token.max(clock),
             header,
             records: 0,
-            entries: 0,
+            checkpoint_records: 0,
             digest: 0,
             checksum: 0,
         };
@@ -138,7 +138,7 @@ impl Contents {
     /// Returns a bound on every token that the source had issued. The tokens of released leases can't
     /// be listed, but K1 limits their lead over the clock (Z5).
     pub(super) fn token_bound(&self) -> u64 {
-        self.highest + u64::from(self.header.max_ttl_ms / 2)
+        self.high_water_mark + u64::from(self.header.max_ttl_ms / 2)
     }
 
     fn count(&mut self, record: &Record) {
@@ -150,8 +150,8 @@ impl Contents {
             Record::Controls(list) => summary.controls = list.count(),
             Record::Omitted { keyspace } => summary.omitted.push(keyspace.clone()),
             Record::Checkpoint(entry) => {
-                self.entries += 1;
-                self.highest = self.highest.max(entry.fence);
+                self.checkpoint_records += 1;
+                self.high_water_mark = self.high_water_mark.max(entry.fence);
                 if entry.keyspace.starts_with(SCHEDULE_PREFIX) {
                     summary.schedules += u64::from(entry.position.is_some());
                 } else if !entry.keyspace.starts_with("coordinator:") {

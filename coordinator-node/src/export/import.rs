@@ -24,13 +24,15 @@ use crate::schedule::relocation::Relocation;
 pub(super) async fn import_file(store: &Store<'_>, file: &ExportFile) -> Result<Outcome> {
     let contents = &file.contents;
     let mark = store.mark().await?;
-    if (mark.phase, mark.id) == (Phase::Imported, contents.checksum) {
+    if mark.phase == Phase::Imported && mark.id == contents.checksum {
         return Ok(Outcome::AlreadyDone);
     }
+
     checks::ensure_unused(store, &mark, contents.checksum).await?;
     checks::ensure_fits(store, file).await?;
     announce_quarantine(store, file).await?;
     start_quarantine(store, file).await?;
+
     let relocation = stale_until_now(store, file).await?;
     let mark = close(store, mark, contents.checksum).await?;
     let import = Import { store, file, mark: &mark, relocation };
@@ -59,8 +61,8 @@ pub(super) async fn start_quarantine(store: &Store<'_>, file: &ExportFile) -> Re
     if !file.contents.header.backup {
         return Ok(());
     }
-    let restored = || store.locks.change_store(StoreChange::Restored);
-    match store.call(restored, LockError::kind).await {
+    let report_restore = || store.locks.change_store(StoreChange::Restored);
+    match store.call(report_restore, LockError::kind).await {
         Err(error @ StateError::Rejected { .. }) => Err(StateError::rejected(format!(
             "the file is a backup of a running fleet, which can only be imported into a store that \
              can start a quarantine; {error}"
@@ -109,7 +111,9 @@ impl Import<'_> {
         self.write_documents().await?;
         self.wait_for_clock().await?;
         self.verify_checkpoints().await?;
-        if self.write_documents().await? {
+        // A second pass verifies the documents, because it should find nothing to write.
+        let has_rewritten = self.write_documents().await?;
+        if has_rewritten {
             return Err(self.store.changed());
         }
         // Older versions ignore the mark.
@@ -120,7 +124,7 @@ impl Import<'_> {
     async fn write_checkpoints(&self) -> Result<()> {
         let mut records = self.file.records()?.peekable();
         let mut done = 0;
-        let total = self.file.contents.entries;
+        let total = self.file.contents.checkpoint_records;
         self.store.report(Step::Writing, done, total);
         while let Some(batch) = self.next_batch(&mut records, Split::Anywhere)? {
             let mut writes = Vec::new();
@@ -139,7 +143,7 @@ impl Import<'_> {
     async fn write_documents(&self) -> Result<bool> {
         let store = self.store;
         let mut has_written = false;
-        let planner = FencingToken::new(self.file.contents.highest);
+        let planner = FencingToken::new(self.file.contents.high_water_mark);
         for record in self.file.records()? {
             let record = record?;
             let limit = store.assignments.max_document_bytes();
@@ -163,7 +167,8 @@ impl Import<'_> {
     async fn write_document(&self, mut swap: Swap, default: Bytes) -> Result<bool> {
         let store = self.store;
         let stored = store.document(&swap.group, &swap.keyspace).await?;
-        if *stored.as_ref().map_or(&default, |stored| &stored.document) == swap.document {
+        let current = stored.as_ref().map_or(&default, |stored| &stored.document);
+        if *current == swap.document {
             return Ok(false);
         }
         if let Some(stored) = stored {
@@ -171,7 +176,7 @@ impl Import<'_> {
             swap.expected = Some(stored.epoch);
         }
         // Shard tokens are epochs, so this keeps them above the imported fences on any clock (Z5).
-        swap.floor = Some(Epoch::new(self.file.contents.highest));
+        swap.floor = Some(Epoch::new(self.file.contents.high_water_mark));
         match store.call(|| store.assignments.swap(&swap), AssignmentError::kind).await? {
             Swapped::Stored(_) => Ok(true),
             Swapped::Conflict { .. } | Swapped::Fenced { .. } | Swapped::NotEnded(_) => {
@@ -180,7 +185,7 @@ impl Import<'_> {
         }
     }
 
-    /// Z5.
+    /// Waits until the store's clock has passed every token that the source may have issued (Z5).
     pub(super) async fn wait_for_clock(&self) -> Result<()> {
         let floor = self.file.contents.token_bound();
         let mut wait = self.store.wait(Step::Clock);
@@ -192,8 +197,9 @@ impl Import<'_> {
 
     async fn verify_checkpoints(&self) -> Result<()> {
         let store = self.store;
-        let total = self.file.contents.entries;
+        let total = self.file.contents.checkpoint_records;
         store.report(Step::Verifying, 0, total);
+
         let mut unexpected = store.checkpoint_keyspaces().await?.names;
         let mut records = self.file.records()?.peekable();
         let mut done = 0;
@@ -207,6 +213,7 @@ impl Import<'_> {
             }
             store.report(Step::Verifying, done, total);
         }
+
         for keyspace in unexpected {
             let found = store.list(&keyspace).await?;
             self.reconcile(&keyspace, Checkpoints::new(), found).await?;
@@ -236,10 +243,11 @@ impl Import<'_> {
                         || found.position.map(|stored| self.relocation.apply(name, stored))
                             == position
                 }
-                // Only these can be deleted from a source.
                 None => {
-                    (name.starts_with(CHECKPOINT_PREFIX) || name.starts_with(SCHEDULE_PREFIX))
-                        && found.fence.get() <= self.file.contents.highest
+                    // Only these can be deleted from a source.
+                    let is_deletable =
+                        name.starts_with(CHECKPOINT_PREFIX) || name.starts_with(SCHEDULE_PREFIX);
+                    is_deletable && found.fence.get() <= self.file.contents.high_water_mark
                 }
             };
             if !is_correctable {
@@ -286,8 +294,10 @@ impl Import<'_> {
             };
             batch.entry(name.into()).or_default().insert(ShardId::new(entry.shard), stored);
             count += 1;
-            let continues = matches!(records.peek(), Some(Ok(next)) if next.name() == name);
-            if count >= CONCURRENCY && (split == Split::Anywhere || !continues) {
+            let keyspace_continues =
+                matches!(records.peek(), Some(Ok(next)) if next.name() == name);
+            let can_end = split == Split::Anywhere || !keyspace_continues;
+            if count >= CONCURRENCY && can_end {
                 break;
             }
         }

@@ -35,15 +35,19 @@ impl Move<'_> {
         Precompiled::new(async move {
             let target = &self.target;
             let id = self.id(&self.source.mark().await?)?;
-            let found = target.mark().await?;
-            self.check_target(&found, id).await?;
+            let target_mark = target.mark().await?;
+            self.check_target(&target_mark, id).await?;
             let file = self.read().await?;
             if self.is_replacing {
-                replace::announce(target, &found, &file, self.is_forced).await?;
+                replace::announce(target, &target_mark, &file, self.is_forced).await?;
             }
             Ok(MovePlan {
                 downtime: self.downtime(&file).await?,
-                quarantine: target.status().await?.quarantine.map(|left| left.ends_within),
+                quarantine: target
+                    .status()
+                    .await?
+                    .quarantine
+                    .map(|quarantine| quarantine.ends_within),
                 summary: file.contents.summary,
             })
         })
@@ -53,20 +57,21 @@ impl Move<'_> {
         Precompiled::new(async move {
             let source = &self.source;
             let target = &self.target;
-            let old = source.mark().await?;
-            let found = target.mark().await?;
+            let source_mark = source.mark().await?;
+            let target_mark = target.mark().await?;
             // The numbers also match if the target is the source itself, under another URL.
-            let is_own_copy = found.phase != Phase::Moved && old.copy == found.copy;
-            if old.phase == Phase::Moved && is_own_copy {
-                return self.finish(found, old.id).await;
+            let is_own_copy =
+                target_mark.phase != Phase::Moved && source_mark.copy == target_mark.copy;
+            if source_mark.phase == Phase::Moved && is_own_copy {
+                return self.finish(target_mark, source_mark.id).await;
             }
 
-            let id = self.id(&old)?;
+            let id = self.id(&source_mark)?;
             // Check before marking as well, so that a refusal doesn't disturb a running fleet.
             checks::ensure_idle(source).await?;
-            self.check_target(&found, id).await?;
+            self.check_target(&target_mark, id).await?;
             let moving = Mark {
-                revision: old.revision,
+                revision: source_mark.revision,
                 phase: Phase::Moving,
                 id,
                 copy: 0,
@@ -76,7 +81,7 @@ impl Move<'_> {
 
             let mode =
                 if self.is_replacing { Mode::Replace { copy: rand::random() } } else { Mode::Fill };
-            let (summary, closed) = match self.copy(found, id, mode).await {
+            let (summary, closed) = match self.copy(target_mark, id, mode).await {
                 Ok(copied) => copied,
                 Err(error) => {
                     // The target is still closed, so the fleet may go back to the source.
@@ -92,26 +97,26 @@ impl Move<'_> {
     }
 
     /// Completes a move whose source is already marked as moved to this target.
-    async fn finish(&self, found: Mark, id: u64) -> Result<Outcome> {
-        if found.phase != Phase::Importing && !self.is_replacing {
+    async fn finish(&self, target_mark: Mark, id: u64) -> Result<Outcome> {
+        if target_mark.phase != Phase::Importing && !self.is_replacing {
             return Ok(Outcome::AlreadyDone);
         }
-        let mode = if self.is_replacing || found.id == replace::ID {
-            Mode::Replace { copy: found.copy }
+        let mode = if self.is_replacing || target_mark.id == replace::ID {
+            Mode::Replace { copy: target_mark.copy }
         } else {
             Mode::Fill
         };
         // The target may have lost writes since it was verified.
-        let (summary, closed) = self.copy(found, id, mode).await?;
+        let (summary, closed) = self.copy(target_mark, id, mode).await?;
         import::open(&self.target, closed, id).await?;
         Ok(Outcome::Copied(summary))
     }
 
-    async fn check_target(&self, found: &Mark, id: u64) -> Result<()> {
+    async fn check_target(&self, target_mark: &Mark, id: u64) -> Result<()> {
         if self.is_replacing {
             checks::ensure_idle(&self.target).await
         } else {
-            checks::ensure_unused(&self.target, found, id).await
+            checks::ensure_unused(&self.target, target_mark, id).await
         }
     }
 
@@ -120,7 +125,7 @@ impl Move<'_> {
         // Neither the time that it took to read the file nor the fleet's progress since then counts.
         let source_time = self.source.time().await?.unix_millis;
         let target_time = self.target.time().await?.unix_millis;
-        let elapsed = source_time.saturating_sub(file.contents.highest);
+        let elapsed = source_time.saturating_sub(file.contents.high_water_mark);
         let bound = file.contents.token_bound() + elapsed;
         Ok(Duration::from_millis(bound.saturating_sub(target_time)))
     }
@@ -134,20 +139,20 @@ impl Move<'_> {
         }
     }
 
-    /// Copies the closed source. `found` is the target's mark, and the result has its new one.
-    async fn copy(&self, found: Mark, id: u64, mode: Mode) -> Result<(Summary, Mark)> {
+    /// Copies the closed source. Also returns the target's new mark.
+    async fn copy(&self, target_mark: Mark, id: u64, mode: Mode) -> Result<(Summary, Mark)> {
         let source = &self.source;
         let target = &self.target;
         checks::ensure_stopped(source).await?;
         let file = self.read().await?;
         if let Mode::Replace { .. } = mode {
-            self.prepare_replacement(&found, id, &file).await?;
+            self.prepare_replacement(&target_mark, id, &file).await?;
         }
 
         let relocation = Relocation::Current(target.time().await?.intact_since.map(timestamp));
         let mark = match mode {
-            Mode::Fill => import::close(target, found, id).await?,
-            Mode::Replace { copy } => replace::close(target, found, copy).await?,
+            Mode::Fill => import::close(target, target_mark, id).await?,
+            Mode::Replace { copy } => replace::close(target, target_mark, copy).await?,
         };
         let import = Import { store: target, file: &file, mark: &mark, relocation };
         match mode {
@@ -156,16 +161,21 @@ impl Move<'_> {
         }
 
         // The mark doesn't stop older versions, operators, or running processes that only use locks.
-        let again = reading::read(source, &mut std::io::sink(), Step::Rereading).await?;
+        let reread = reading::read(source, &mut std::io::sink(), Step::Rereading).await?;
         checks::ensure_stopped(source).await?;
-        if again.digest != file.contents.digest {
+        if reread.digest != file.contents.digest {
             return Err(source.changed());
         }
-        let summary = Summary { is_backup: false, ..again.summary };
+        let summary = Summary { is_backup: false, ..reread.summary };
         Ok((summary, mark))
     }
 
-    async fn prepare_replacement(&self, found: &Mark, id: u64, file: &ExportFile) -> Result<()> {
+    async fn prepare_replacement(
+        &self,
+        target_mark: &Mark,
+        id: u64,
+        file: &ExportFile,
+    ) -> Result<()> {
         let target = &self.target;
         let current = target.mark().await?;
         if current.phase == Phase::Moving && current.id == id {
@@ -173,7 +183,7 @@ impl Move<'_> {
             return Err(StateError::rejected(why.into()));
         }
         checks::ensure_idle(target).await?;
-        replace::announce(target, found, file, self.is_forced).await?;
+        replace::announce(target, target_mark, file, self.is_forced).await?;
         checks::ensure_stopped(target).await
     }
 
@@ -198,7 +208,8 @@ fn risk(file: &ExportFile) -> Option<String> {
             listed(&summary.omitted)
         ));
     }
-    let count = file.contents.entries + summary.keyspaces + summary.item_sets + summary.controls;
+    let count =
+        file.contents.checkpoint_records + summary.keyspaces + summary.item_sets + summary.controls;
     if count == 0 {
         return Some(format!(
             "group `{}` has no data on the source, so its name or URL may be wrong",

@@ -26,7 +26,7 @@ pub(super) async fn export(store: &Store<'_>, output: &mut (dyn Write + Send)) -
     let contents = read(store, output, Step::Reading).await?;
     // The store's clock may have been corrected since it issued a token, or may still be ahead.
     let now = store.time().await?.unix_millis.min(store.local_time());
-    let lead = Duration::from_millis(contents.highest.saturating_sub(now));
+    let lead = Duration::from_millis(contents.high_water_mark.saturating_sub(now));
     if lead > checks::MAX_CLOCK_LAG {
         store.warn(&Warning::TokensAhead { lead });
     }
@@ -48,11 +48,11 @@ pub(super) async fn read(
     let status = store.status().await?;
     let users = checks::users(store).await?;
     let (assignments, highest_epoch) = assignments(store).await?;
-    let time = store.time().await?;
+    let start_time = store.time().await?;
     let header = Header {
         version: VERSION,
         group: store.group.to_string(),
-        exported_at: timestamp(time.unix_millis),
+        exported_at: timestamp(start_time.unix_millis),
         backup: !users.names.is_empty() || status.quarantine.is_some(),
         highest_token: users.highest_token.max(highest_epoch),
         max_ttl_ms: status.max_ttl.as_millis().try_into().unwrap_or(u32::MAX),
@@ -69,7 +69,7 @@ pub(super) async fn read(
         writer.write(&Record::Omitted { keyspace })?;
     }
 
-    let relocation = Relocation::Leaving(time.intact_since.map(timestamp));
+    let relocation = Relocation::Leaving(start_time.intact_since.map(timestamp));
     let names = Vec::from_iter(found.names);
     let mut done = 0;
     for batch in batches(&names) {
@@ -90,9 +90,9 @@ pub(super) async fn read(
         store.report(step, done, names.len() as u64);
     }
 
-    let end = store.time().await?;
-    let mut is_intact = end.intact_since == time.intact_since;
-    if !is_intact && has_unrecorded_loss(time) && has_unrecorded_loss(end) {
+    let end_time = store.time().await?;
+    let mut is_intact = end_time.intact_since == start_time.intact_since;
+    if !is_intact && has_unrecorded_loss(start_time) && has_unrecorded_loss(end_time) {
         // These times can't reveal a second loss, so check that the keyspaces are still there.
         is_intact = store.checkpoint_keyspaces().await?.names.iter().eq(&names);
     }
@@ -121,7 +121,7 @@ pub(super) fn batches(names: &[Keyspace]) -> Vec<&[Keyspace]> {
 /// Returns the keyspaces and item sets, and their highest epoch.
 pub(super) async fn assignments(store: &Store<'_>) -> Result<(Vec<Record>, u64)> {
     let mut records = Vec::new();
-    let mut highest = 0;
+    let mut highest_epoch = 0;
     for name in store.assigned_keyspaces().await? {
         let Some(stored) = store.document(store.group, &name).await? else {
             continue;
@@ -129,10 +129,10 @@ pub(super) async fn assignments(store: &Store<'_>) -> Result<(Vec<Record>, u64)>
         let document = Document::decode(stored.epoch, &stored.document).map_err(|error| {
             StateError::rejected(format!("cannot export keyspace `{name}`: {error}"))
         })?;
-        highest = highest.max(stored.epoch.get()).max(document.planner.get());
+        highest_epoch = highest_epoch.max(stored.epoch.get()).max(document.planner.get());
         records.push(Record::of_assignment(name.to_string(), &document));
     }
-    Ok((records, highest))
+    Ok((records, highest_epoch))
 }
 
 /// Lists the keyspaces with checkpoints, and recovers the hashed names that appear elsewhere.
@@ -144,17 +144,18 @@ pub(super) async fn keyspaces(
     if found.hashed.is_empty() {
         return Ok(found);
     }
-    let mut known = store
+    let mut candidates = store
         .call(|| Box::pin(listed_keyspaces(store.checkpoints, store.group)), CheckpointError::kind)
         .await?;
     for record in assignments {
         let name = Keyspace::from(record.name());
         if let Record::ItemSet { items, .. } = record {
-            known.extend(items.iter().map(|item| item_checkpoint(&name, item).0));
+            let checkpoints = items.iter().map(|item| item_checkpoint(&name, item));
+            candidates.extend(checkpoints.map(|(keyspace, _shard)| keyspace));
         }
-        known.push(name);
+        candidates.push(name);
     }
-    known.retain(|name| found.hashed.remove(&safe_name(name.as_str())));
-    found.names.extend(known);
+    candidates.retain(|name| found.hashed.remove(&safe_name(name.as_str())));
+    found.names.extend(candidates);
     Ok(found)
 }

@@ -84,6 +84,16 @@ enum PinnedTo {
     Label { key: String, value: String },
 }
 
+/// The parts of a file, in the order in which they appear.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Section {
+    Assignments,
+    Controls,
+    Omitted,
+    Checkpoints,
+    End,
+}
+
 impl Record {
     /// Describes a keyspace without its owners, whose incarnations mean nothing in another store.
     pub(super) fn of_assignment(name: String, document: &Document) -> Self {
@@ -104,13 +114,15 @@ impl Record {
     }
 
     /// Returns the record's place in a file. Keys strictly increase, so nothing appears twice.
-    pub(super) fn key(&self) -> (u8, &str, u16) {
+    pub(super) fn key(&self) -> (Section, &str, u16) {
         match self {
-            Self::Keyspace(Shards { name, .. }) | Self::ItemSet { name, .. } => (0, name, 0),
-            Self::Controls(_) => (1, "controls", 0),
-            Self::Omitted { keyspace } => (2, keyspace, 0),
-            Self::Checkpoint(entry) => (3, &entry.keyspace, entry.shard),
-            Self::End { .. } => (4, "end", 0),
+            Self::Keyspace(Shards { name, .. }) | Self::ItemSet { name, .. } => {
+                (Section::Assignments, name, 0)
+            }
+            Self::Controls(_) => (Section::Controls, "controls", 0),
+            Self::Omitted { keyspace } => (Section::Omitted, keyspace, 0),
+            Self::Checkpoint(entry) => (Section::Checkpoints, &entry.keyspace, entry.shard),
+            Self::End { .. } => (Section::End, "end", 0),
         }
     }
 
@@ -150,9 +162,10 @@ impl Record {
             Self::Keyspace(shards) => encode(shards.document(planner))?,
             Self::ItemSet { items, .. } => {
                 let list: ItemList = items.iter().map(|item| item.as_str().into()).collect();
-                encode(unowned_item_set(planner, &list, limit).map_err(|fitting| {
+                let document = unowned_item_set(planner, &list, limit).map_err(|fitting| {
                     format!("item set `{name}` has {} items, but only {fitting} fit", list.len())
-                })?)?
+                })?;
+                encode(document)?
             }
             Self::Controls(list) => list.encode()?,
             Self::Omitted { .. } | Self::Checkpoint(_) | Self::End { .. } => return Ok(None),

@@ -118,12 +118,13 @@ pub(super) async fn run(import: &Import<'_>) -> Result<()> {
             now: timestamp(time.unix_millis),
         },
         floor,
-        highest: floor,
+        highest_fence: floor,
         keyspaces: BTreeSet::new(),
         digest: 0,
-        written: Vec::new(),
+        documents: Vec::new(),
     };
-    let (definitions, _) = reading::assignments(store).await?;
+
+    let (definitions, _highest_epoch) = reading::assignments(store).await?;
     replacement.write_checkpoints(&definitions).await?;
     replacement.write_documents(definitions).await?;
     // Older versions ignore the mark, and the store may have failed over in the meantime.
@@ -138,11 +139,11 @@ struct Replacement<'a> {
     /// The lowest fence to write.
     floor: FencingToken,
     /// The highest fence written.
-    highest: FencingToken,
+    highest_fence: FencingToken,
     keyspaces: BTreeSet<Keyspace>,
     /// The sum of the checkpoints' hashes.
     digest: u64,
-    written: Vec<WrittenDocument>,
+    documents: Vec<WrittenDocument>,
 }
 
 struct WrittenDocument {
@@ -156,7 +157,7 @@ impl Replacement<'_> {
     async fn write_checkpoints(&mut self, definitions: &[Record]) -> Result<()> {
         let import = self.import;
         let store = import.store;
-        let total = import.file.contents.entries;
+        let total = import.file.contents.checkpoint_records;
         let mut done = 0;
         store.report(Step::Writing, done, total);
         let mut records = import.file.records()?.peekable();
@@ -166,8 +167,9 @@ impl Replacement<'_> {
             self.overwrite(batch).await?;
             store.report(Step::Writing, done, total);
         }
-        let others: Vec<_> = found.difference(&self.keyspaces).cloned().collect();
-        for names in reading::batches(&others) {
+
+        let only_on_target: Vec<_> = found.difference(&self.keyspaces).cloned().collect();
+        for names in reading::batches(&only_on_target) {
             let batch = names.iter().map(|name| (name.clone(), Checkpoints::new())).collect();
             self.overwrite(batch).await?;
         }
@@ -182,6 +184,7 @@ impl Replacement<'_> {
         let lists = store.list_each(&names).await?;
         // A later attempt, and any owner after it, will use fences at least as high as these.
         store.confirm_mark(self.import.mark).await?;
+
         let mut writes = Vec::new();
         for ((keyspace, mut copied), mut found) in batch.into_iter().zip(lists) {
             let shards: BTreeSet<_> = copied.keys().chain(found.keys()).copied().collect();
@@ -192,7 +195,7 @@ impl Replacement<'_> {
                     fence: self.floor.max(FencingToken::new(old.fence.get() + 1)),
                     position: self.merge.apply(keyspace.as_str(), position, old.position),
                 };
-                self.highest = self.highest.max(new.fence);
+                self.highest_fence = self.highest_fence.max(new.fence);
                 self.digest = self.digest.wrapping_add(hash(&keyspace, shard, &new));
                 writes.push((keyspace.clone(), shard, new));
             }
@@ -251,11 +254,11 @@ impl Replacement<'_> {
                 record.document(planner, limit).map_err(StateError::rejected)?.unwrap_or_default();
             let mut swap = Swap::new(group.clone(), keyspace.clone(), planner, document);
             swap.expected = stored.as_ref().map(|stored| stored.epoch);
-            swap.floor = Some(Epoch::new(self.highest.get()));
+            swap.floor = Some(Epoch::new(self.highest_fence.get()));
             swap.ended.clone_from(&ended);
             match store.call(|| store.assignments.swap(&swap), AssignmentError::kind).await? {
                 Swapped::Stored(epoch) => {
-                    self.written.push(WrittenDocument { group, keyspace, epoch });
+                    self.documents.push(WrittenDocument { group, keyspace, epoch });
                     return Ok(());
                 }
                 // The last planner's token is ahead of the clock.
@@ -291,7 +294,7 @@ impl Replacement<'_> {
         if digest != self.digest {
             return Err(store.changed());
         }
-        for WrittenDocument { group, keyspace, epoch } in &self.written {
+        for WrittenDocument { group, keyspace, epoch } in &self.documents {
             let stored = store.document(group, keyspace).await?;
             if stored.is_none_or(|stored| stored.epoch != *epoch) {
                 return Err(store.changed());

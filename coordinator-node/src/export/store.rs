@@ -222,9 +222,12 @@ pub(super) struct Wait<'a> {
 
 impl Wait<'_> {
     pub(super) async fn pause(&mut self, left: Duration) {
-        let left = left.as_secs().saturating_add(u64::from(left.subsec_nanos() > 0));
-        self.total = self.total.max(left);
-        self.store.report(self.step, self.total - left, self.total);
+        let mut seconds_left = left.as_secs();
+        if left.subsec_nanos() > 0 {
+            seconds_left = seconds_left.saturating_add(1);
+        }
+        self.total = self.total.max(seconds_left);
+        self.store.report(self.step, self.total - seconds_left, self.total);
         sleep(POLL_INTERVAL).await;
     }
 }

@@ -26,7 +26,7 @@ use crate::runtime::context::{Context, DRAIN_TIMEOUT, EarlyStop, guarantees};
 use crate::runtime::opened_store::StoreHandle;
 use crate::runtime::profile_format;
 
-type Shutdown = Pin<Box<dyn Future<Output = ()> + Send + 'static>>;
+type ShutdownSignal = Pin<Box<dyn Future<Output = ()> + Send + 'static>>;
 
 /// A builder for a [`Node`]. Call [`start`](Self::start) to join the group.
 ///
@@ -62,7 +62,7 @@ pub struct NodeBuilder {
     drain_timeout: Duration,
     required: Vec<Guarantee>,
     wait_for_store: Duration,
-    shutdown_on: Option<Shutdown>,
+    shutdown_on: Option<ShutdownSignal>,
     keeps_history: bool,
     drains_on_request: bool,
     pub(crate) early_stop: Option<EarlyStop>,
@@ -314,12 +314,12 @@ impl NodeBuilder {
             return Err(self.rejected("backend", error));
         }
 
-        let mut found = guarantees(backend);
-        if found.is_empty() {
-            found.push(Guarantees::unknown());
+        let mut provided = guarantees(backend);
+        if provided.is_empty() {
+            provided.push(Guarantees::unknown());
         }
         for guarantee in &self.required {
-            for part in &found {
+            for part in &provided {
                 Self::check_guarantee(*guarantee, part)?;
             }
         }
@@ -377,7 +377,7 @@ impl Node {
     }
 
     /// Waits for the signal without keeping the node alive.
-    fn shut_down_on(&self, signal: Shutdown) {
+    fn shut_down_on(&self, signal: ShutdownSignal) {
         let context = self.inner.context.clone();
         let inner = Arc::downgrade(&self.inner);
         self.inner.context.spawn_until_stopped(async move {

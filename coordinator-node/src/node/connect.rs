@@ -25,7 +25,8 @@ use crate::runtime::opened_store::StoreHandle;
 /// Fails if the URL is invalid, the backend's feature is disabled, or the store is unreachable or
 /// rejects the connection. Error messages never include the password.
 pub async fn connect(url: &str) -> Result<Backend, ConnectError> {
-    Ok(connect_store(url, None).await?.0)
+    let (backend, _store) = connect_store(url, None).await?;
+    Ok(backend)
 }
 
 /// Adds an optional credential provider to a backend's config.
@@ -42,9 +43,15 @@ macro_rules! with_credentials {
     };
 }
 
-/// Returns the feature that a URL needs, and the scheme to name if it is disabled.
-fn required_feature(url: &str) -> Option<(&'static str, &str)> {
-    Some(match url.split_once(':').map(|(scheme, _)| scheme) {
+/// The Cargo feature that a URL needs.
+struct RequiredFeature<'a> {
+    feature: &'static str,
+    /// The scheme to name in the error if the feature is disabled.
+    scheme: &'a str,
+}
+
+fn required_feature(url: &str) -> Option<RequiredFeature<'_>> {
+    let (feature, scheme) = match url.split_once(':').map(|(scheme, _)| scheme) {
         Some("memory") => ("memory", "memory"),
         Some("sqlite" | "sqlite3" | "sqlite+aiosqlite" | "sqlite+pysqlite") => ("sqlite", "sqlite"),
         Some(scheme) if is_mysql(scheme) => ("mysql", without_driver(scheme)),
@@ -52,7 +59,8 @@ fn required_feature(url: &str) -> Option<(&'static str, &str)> {
         _ if is_postgres(url) => ("postgres", "postgres"),
         Some(scheme) if is_redis(scheme) => ("redis", "redis"),
         _ => return None,
-    })
+    };
+    Some(RequiredFeature { feature, scheme })
 }
 
 #[allow(clippy::needless_pass_by_value, unused_variables, reason = "every store is feature-gated")]
@@ -61,7 +69,7 @@ pub(crate) fn connect_store(
     credentials: Option<CredentialProvider>,
 ) -> Precompiled<'_, Result<(Backend, StoreHandle), ConnectError>> {
     Precompiled::new(async move {
-        let Some((feature, scheme)) = required_feature(url) else {
+        let Some(RequiredFeature { feature, scheme }) = required_feature(url) else {
             return Err(ConnectError::BadUrl { url: only_scheme(url) });
         };
         match feature {
@@ -125,9 +133,9 @@ fn without_driver(scheme: &str) -> &str {
 
 /// Returns `true` for a Postgres URL, or a connection string such as `host=… dbname=…`.
 fn is_postgres(text: &str) -> bool {
-    let first = text.split([':', '+']).next().unwrap_or_default();
+    let scheme = text.split([':', '+']).next().unwrap_or_default();
     let is_letter = |letter: char| letter.is_ascii_lowercase() || letter == '_';
-    matches!(first, "postgres" | "postgresql" | "postgis" | "pgsql")
+    matches!(scheme, "postgres" | "postgresql" | "postgis" | "pgsql")
         || text.split_once('=').is_some_and(|(name, _)| name.trim().chars().all(is_letter))
 }
 

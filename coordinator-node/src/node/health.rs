@@ -127,14 +127,14 @@ impl Health {
     /// its required guarantees. If the backend has a membership store, the node must also be a
     /// current member.
     pub fn is_ready(&self) -> bool {
-        let member = match self.membership {
+        let is_member = match self.membership {
             MembershipHealth::Alone
             | MembershipHealth::Listening { .. }
             | MembershipHealth::Member { .. } => true,
             MembershipHealth::Joining { .. } | MembershipHealth::Left => false,
         };
-        let running = !self.draining && !self.runtime_ended;
-        member && running && self.login_refused.is_none() && self.missing.is_none()
+        let is_running = !self.draining && !self.runtime_ended;
+        is_member && is_running && self.login_refused.is_none() && self.missing.is_none()
     }
 }
 

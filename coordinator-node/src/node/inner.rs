@@ -175,8 +175,8 @@ impl NodeServices {
         let outcome = match self.drain(deadline).await {
             Ok(()) => {
                 let names = context.all_cut_short();
-                let left = self.leave().await;
-                if names.is_empty() { left } else { Err(ShutdownError::CutShort { names }) }
+                let departure = self.leave().await;
+                if names.is_empty() { departure } else { Err(ShutdownError::CutShort { names }) }
             }
             // Work may still be running, so it isn't safe to release its leases or leave the group.
             overran => overran,
@@ -215,9 +215,10 @@ impl NodeServices {
     async fn drain(&self, deadline: Moment) -> Result<(), ShutdownError> {
         let context = &self.context;
         let work = &context.work;
-        let max_wait = deadline.since(context.now());
-        let max_wait = context.drain_limit(max_wait.max(context.max_drain_timeout()));
-        let drained = async {
+        let time_left = deadline.since(context.now());
+        let max_wait = context.drain_limit(time_left.max(context.max_drain_timeout()));
+
+        let work_stopped = async {
             context.clock.timeout_at(deadline, work.close_when_drained()).await;
             for hold in work.close() {
                 context.cut_short(&hold);
@@ -227,10 +228,11 @@ impl NodeServices {
         let drained = async {
             tokio::select! {
                 biased;
-                () = drained => {}
+                () = work_stopped => {}
                 never = self.log_slow_drain() => match never {},
             }
         };
+
         timeout(max_wait.saturating_add(LAST_REPLIES_TIMEOUT), drained).await.map_err(|_| {
             let names = work.names();
             // Close explicitly because this timeout can fire before the node's clock reaches the

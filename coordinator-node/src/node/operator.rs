@@ -144,7 +144,8 @@ impl Operator {
 
 impl Drop for Operator {
     fn drop(&mut self) {
-        if self.clones.take().and_then(Arc::into_inner).is_none() {
+        let is_last_clone = self.clones.take().and_then(Arc::into_inner).is_some();
+        if !is_last_clone {
             return;
         }
         let bus = self.bus.clone();

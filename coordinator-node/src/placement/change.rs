@@ -79,12 +79,12 @@ impl Change {
     }
 
     pub(super) fn apply_to(&self, record: &mut ControlRecord) -> Result<()> {
-        let before = record.encode().len();
+        let bytes_before = record.encode().len();
         self.edit(&mut record.controls)?;
-        let after = record.encode().len();
-        if after > before.max(MAX_CONTROL_BYTES) {
+        let bytes_after = record.encode().len();
+        if bytes_after > bytes_before.max(MAX_CONTROL_BYTES) {
             return Err(PlacementError::rejected(format!(
-                "the controls would be {after} bytes, but the limit is {MAX_CONTROL_BYTES}; \
+                "the controls would be {bytes_after} bytes, but the limit is {MAX_CONTROL_BYTES}; \
                  remove unused pins and cordons"
             )));
         }

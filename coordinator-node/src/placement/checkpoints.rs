@@ -28,8 +28,8 @@ impl Placement {
     ) -> Result<BTreeMap<Work, StoredCheckpoint>> {
         let keyspace = keyspace.into();
         let document = self.store.document(&keyspace).await?;
-        let all: Vec<_> = work_in(&document).map(|(_, work)| work).collect();
-        read(&self.store, &keyspace, all).await
+        let all_work: Vec<_> = work_in(&document).map(|(_, work)| work).collect();
+        read(&self.store, &keyspace, all_work).await
     }
 
     /// Reads one checkpoint, which may belong to an item that is no longer in the set.
@@ -62,7 +62,7 @@ impl Placement {
     }
 }
 
-/// N5.
+/// Deletes a removed item's checkpoint, or clears it if the store rejects the deletion (N5).
 fn delete<'f>(
     store: &'f Store,
     set: &'f Keyspace,
@@ -111,11 +111,18 @@ fn delete<'f>(
     })
 }
 
-fn location(keyspace: &Keyspace, work: &Work) -> (Keyspace, ShardId) {
-    match work {
+/// Where the checkpoint of a shard or item is stored.
+struct Location {
+    keyspace: Keyspace,
+    shard: ShardId,
+}
+
+fn location(keyspace: &Keyspace, work: &Work) -> Location {
+    let (keyspace, shard) = match work {
         Work::Shard(shard) => (keyspace.clone(), *shard),
         Work::Item(item) => item_checkpoint(keyspace, item),
-    }
+    };
+    Location { keyspace, shard }
 }
 
 fn read<'f>(
@@ -124,7 +131,8 @@ fn read<'f>(
     wanted: Vec<Work>,
 ) -> Precompiled<'f, Result<BTreeMap<Work, StoredCheckpoint>>> {
     Precompiled::new(async move {
-        let names: BTreeSet<_> = wanted.iter().map(|work| location(keyspace, work).0).collect();
+        let names: BTreeSet<_> =
+            wanted.iter().map(|work| location(keyspace, work).keyspace).collect();
         let mut lists: BTreeMap<_, _> = stream::iter(names)
             .map(|name| async move {
                 let request = store.checkpoints()?.list(store.group(), &name);
@@ -135,8 +143,8 @@ fn read<'f>(
             .try_collect()
             .await?;
         let found = wanted.into_iter().filter_map(|work| {
-            let (name, shard) = location(keyspace, &work);
-            Some((work, lists.get_mut(&name)?.remove(&shard)?))
+            let Location { keyspace, shard } = location(keyspace, &work);
+            Some((work, lists.get_mut(&keyspace)?.remove(&shard)?))
         });
         Ok(found.collect())
     })
@@ -212,7 +220,7 @@ impl Overwrite {
 /// fenced transactions, and returns the last position that the owner saved.
 async fn write(
     store: &Store,
-    (keyspace, shard): (Keyspace, ShardId),
+    Location { keyspace, shard }: Location,
     fence: FencingToken,
     edit: Edit,
 ) -> Result<Outcome> {
@@ -225,6 +233,7 @@ async fn write(
         Load::Loaded(previous) => previous,
         Load::Fenced { by } => return Ok(Outcome::Blocked(by)),
     };
+
     let is_written = match edit {
         Edit::Keep => true,
         Edit::Clear if previous.is_none() => true,

@@ -2,6 +2,9 @@
 
 use coordinator_core::{BadName, BoxError, Keyspace, MemberId, with_causes};
 
+/// The number of members that a message names.
+const MAX_LISTED: usize = 5;
+
 /// An error from a [`Placement`](crate::Placement) method, or from looking up an
 /// [`Owner`](crate::Owner).
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +73,7 @@ impl From<BadName> for PlacementError {
 }
 
 fn names(members: &[MemberId]) -> String {
-    let shown: Vec<_> = members.iter().take(5).map(MemberId::as_str).collect();
+    let shown: Vec<_> = members.iter().take(MAX_LISTED).map(MemberId::as_str).collect();
     match members.len() - shown.len() {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),

@@ -56,15 +56,15 @@ impl Placement {
             let snapshot = Arc::new(self.store.snapshot().await?);
             let served: BTreeSet<_> =
                 snapshot.live().flat_map(|member| &member.profile.keyspaces).collect();
-            let mut all = BTreeMap::new();
+            let mut by_keyspace = BTreeMap::new();
             for keyspace in served {
                 if let Some(document) = &self.store.find_document(keyspace).await? {
                     let preview = Preview { keyspace, document, snapshot: &snapshot, strategy };
-                    all.insert(keyspace.clone(), moves(&preview, &before, &after));
+                    by_keyspace.insert(keyspace.clone(), moves(&preview, &before, &after));
                 }
             }
-            all.retain(|_, moves| !moves.is_empty());
-            Ok(all)
+            by_keyspace.retain(|_, moves| !moves.is_empty());
+            Ok(by_keyspace)
         })
     }
 }
@@ -72,22 +72,24 @@ impl Placement {
 /// Compares the plans before and after a change, which excludes moves that would happen anyway.
 fn moves(preview: &Preview<'_>, before: &ControlRecord, after: &ControlRecord) -> Vec<Move> {
     let owners = |record| preview.owners(&Directives::new(record, preview.keyspace));
-    let (before, after) = (owners(before), owners(after));
+    let old_owners = owners(before);
+    let new_owners = owners(after);
+
     let document = preview.document;
     let index = |slot: ShardId| usize::from(slot.get());
     let describe = |(slot, work)| Move {
         work,
         from: document.owner(slot).map(|(id, _)| id.clone()),
-        to: after.get(index(slot)).cloned().flatten(),
+        to: new_owners.get(index(slot)).cloned().flatten(),
     };
     match document.layout {
-        Layout::Dense if before == after => Vec::new(),
+        Layout::Dense if old_owners == new_owners => Vec::new(),
         Layout::Dense => (0..=u16::MAX)
-            .take(after.len().max(document.slots.len()))
+            .take(new_owners.len().max(document.slots.len()))
             .map(|shard| describe((ShardId::new(shard), shard.into())))
             .collect(),
         Layout::Fixed { .. } => work_in(document)
-            .filter(|(slot, _)| before.get(index(*slot)) != after.get(index(*slot)))
+            .filter(|(slot, _)| old_owners.get(index(*slot)) != new_owners.get(index(*slot)))
             .map(describe)
             .filter(|Move { from, to, .. }| from != to)
             .collect(),

@@ -69,7 +69,7 @@ impl Placement {
                 )));
             }
 
-            let all = match work {
+            let targets = match work {
                 Some(work) => {
                     check_work(keyspace, &document, &work)?;
                     vec![work]
@@ -79,7 +79,7 @@ impl Placement {
 
             let edit = Edit::from(position);
             let mut overwrite = Overwrite::default();
-            for batch in all.chunks(BATCH) {
+            for batch in targets.chunks(BATCH) {
                 overwrite.pending = batch.iter().map(|work| (work.clone(), edit.clone())).collect();
                 let mut retries = store.retries();
                 loop {
@@ -114,11 +114,12 @@ async fn attempt(store: &Store, keyspace: &Keyspace, overwrite: &mut Overwrite) 
 
     check_planner(store, keyspace, &snapshot).await?;
     let mut restart = Restart { keyspace: keyspace.clone(), fence, slots, is_due: false };
-    request(store, &restart, &grants).await?;
+    request_restart(store, &restart, &grants).await?;
     // Restart the owners even after a failure, because some may already be fenced off.
     let written = overwrite.attempt(store, keyspace, fence).await;
     restart.is_due = true;
-    written.and(request(store, &restart, &grants).await)
+    let requested = request_restart(store, &restart, &grants).await;
+    written.and(requested)
 }
 
 /// Returns the token of each slot that has a live owner and isn't being revoked. The planner
@@ -139,17 +140,17 @@ fn live_grants(document: &Document, snapshot: &Snapshot) -> BTreeMap<ShardId, Ep
 
 /// Fails if the planner would ignore a restart. Between planners, checks every candidate.
 async fn check_planner(store: &Store, keyspace: &Keyspace, snapshot: &Snapshot) -> Result<()> {
-    let older: Vec<_> = snapshot
+    let older_members: Vec<_> = snapshot
         .live()
         .filter(|member| member.profile.keyspaces.contains(keyspace) && !obeys_controls(member))
         .collect();
-    if older.is_empty() {
+    if older_members.is_empty() {
         return Ok(());
     }
     let holder = store.holder("planner", keyspace.as_str()).await?;
     let planner =
         holder.filter(|holder| snapshot.live().any(|member| member.instance == holder.instance));
-    let candidate = older
+    let candidate = older_members
         .iter()
         .find(|member| planner.as_ref().is_none_or(|planner| planner.owner == member.id));
     match candidate {
@@ -162,7 +163,7 @@ async fn check_planner(store: &Store, keyspace: &Keyspace, snapshot: &Snapshot) 
 }
 
 /// Stores a restart, and removes the keyspace's earlier restarts if they have completed.
-async fn request(
+async fn request_restart(
     store: &Store,
     restart: &Restart,
     grants: &BTreeMap<ShardId, Epoch>,

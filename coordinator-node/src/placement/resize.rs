@@ -36,12 +36,12 @@ impl StartPositions {
             _ if count == 0 => Err(PlacementError::rejected("the shard count must be at least 1")),
             Self::Beginning | Self::Keep => Ok(()),
             Self::At(position) => check_position(position),
-            Self::PerShard(all) if all.len() == usize::from(count) => {
-                all.iter().flatten().try_for_each(check_position)
+            Self::PerShard(positions) if positions.len() == usize::from(count) => {
+                positions.iter().flatten().try_for_each(check_position)
             }
-            Self::PerShard(all) => Err(PlacementError::rejected(format!(
+            Self::PerShard(positions) => Err(PlacementError::rejected(format!(
                 "expected one start position per shard ({count}), but got {}",
-                all.len()
+                positions.len()
             ))),
         }
     }
@@ -51,7 +51,9 @@ impl StartPositions {
             Self::Keep => Edit::Keep,
             Self::At(position) if shard < count => Edit::Set(position.clone()),
             Self::At(_) | Self::Beginning => Edit::Clear,
-            Self::PerShard(all) => all.get(usize::from(shard)).cloned().flatten().into(),
+            Self::PerShard(positions) => {
+                positions.get(usize::from(shard)).cloned().flatten().into()
+            }
         }
     }
 }

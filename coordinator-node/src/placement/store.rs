@@ -224,7 +224,7 @@ pub(super) async fn call<T, E: Error + Send + Sync + 'static>(
 /// Checks that `work` can belong to the keyspace. An item doesn't have to be listed.
 pub(super) fn check_work(keyspace: &Keyspace, document: &Document, work: &Work) -> Result<()> {
     let count = document.slots.len();
-    Err(PlacementError::rejected(match (work, document.items()) {
+    let problem = match (work, document.items()) {
         (Work::Item(item), Some(_)) => return check_item(item).map_err(PlacementError::rejected),
         (Work::Shard(shard), None) if usize::from(shard.get()) < count => return Ok(()),
         (Work::Shard(shard), None) => {
@@ -241,7 +241,8 @@ pub(super) fn check_work(keyspace: &Keyspace, document: &Document, work: &Work) 
                 excerpt(item)
             )
         }
-    }))
+    };
+    Err(PlacementError::rejected(problem))
 }
 
 fn part<T>(found: Option<T>, part: &'static str) -> Result<T> {
