@@ -11,8 +11,14 @@ use coordinator_memory::MemoryStore;
 use coordinator_node::{Node, RunError};
 use tokio::time::{Instant, sleep};
 
-/// One entry per term: the leader, its fencing token, and the start time.
-type Terms = Arc<Mutex<Vec<(String, u64, Instant)>>>;
+#[derive(Debug)]
+struct TermRecord {
+    leader: String,
+    token: u64,
+    began: Instant,
+}
+
+type Terms = Arc<Mutex<Vec<TermRecord>>>;
 
 /// Every node calls this function, but only the leader runs the closure.
 async fn schedule(node: Node, terms: Terms) -> Result<(), RunError> {
@@ -20,7 +26,7 @@ async fn schedule(node: Node, terms: Terms) -> Result<(), RunError> {
         .run(async |term| {
             let token = term.token()?.get();
             println!("{} became leader with token {token}", node.id());
-            let entry = (node.id().to_string(), token, Instant::now());
+            let entry = TermRecord { leader: node.id().to_string(), token, began: Instant::now() };
             terms.lock().map_err(|_| "poisoned")?.push(entry);
             while term.tick(Duration::from_secs(1)).await {
                 println!("{} is running due jobs", node.id());
@@ -61,12 +67,12 @@ async fn main() -> anyhow::Result<()> {
     sleep(Duration::from_secs(2)).await;
     {
         let terms = terms.lock().map_err(|_| anyhow!("poisoned"))?;
-        let [(predecessor, old_token, _), (successor, new_token, since)] = terms.as_slice() else {
+        let [old, new] = terms.as_slice() else {
             bail!("expected two terms: {terms:?}");
         };
-        ensure!(predecessor != successor, "the leader did not change: {terms:?}");
-        ensure!(old_token < new_token, "the token did not increase: {terms:?}");
-        println!("{successor} took over after {:?}", *since - shutdown_at);
+        ensure!(old.leader != new.leader, "the leader did not change: {terms:?}");
+        ensure!(old.token < new.token, "the token did not increase: {terms:?}");
+        println!("{} took over after {:?}", new.leader, new.began - shutdown_at);
     }
 
     for node in nodes {

@@ -88,9 +88,9 @@ async fn main() -> anyhow::Result<()> {
 
     println!("shutting down {first}, which only finishes its current order");
     let leaving = workers.iter().find(|node| *node.id() == first).context("unknown leader")?;
-    let asked = Instant::now();
+    let shutdown_at = Instant::now();
     leaving.shutdown().await?;
-    ensure!(asked.elapsed() <= HANDLING_TIME, "the handoff was slow");
+    ensure!(shutdown_at.elapsed() <= HANDLING_TIME, "the handoff was slow");
     sleep(Duration::from_millis(100)).await;
     let second = publish_backlog(&shop, &mut log).await?;
 

@@ -16,7 +16,7 @@ fn names(members: &Members) -> Vec<String> {
 }
 
 /// Waits until the live members are exactly `wanted`. Uses change notifications instead of polling.
-async fn until(members: &Members, wanted: &[&str]) -> anyhow::Result<()> {
+async fn wait_for_members(members: &Members, wanted: &[&str]) -> anyhow::Result<()> {
     let mut members = members.clone();
     timeout(Duration::from_mins(1), async {
         while names(&members) != wanted {
@@ -45,11 +45,11 @@ async fn main() -> anyhow::Result<()> {
     };
     let a = start("a").await?;
     let members = a.members();
-    until(&members, &["a"]).await?;
+    wait_for_members(&members, &["a"]).await?;
 
     let b = start("b").await?;
     let c = start("c").await?;
-    until(&members, &["a", "b", "c"]).await?;
+    wait_for_members(&members, &["a", "b", "c"]).await?;
     for member in members.current() {
         println!(
             "{}: zone {:?}, metadata {:?}",
@@ -59,21 +59,21 @@ async fn main() -> anyhow::Result<()> {
 
     println!("b leaves");
     b.shutdown().await?;
-    until(&members, &["a", "c"]).await?;
+    wait_for_members(&members, &["a", "c"]).await?;
 
     println!("c crashes");
-    let died = Instant::now();
+    let crashed_at = Instant::now();
     store.link("c").crash();
     drop(c);
-    until(&members, &["a"]).await?;
-    let noticed = died.elapsed();
-    println!("crash detected after {noticed:?}");
-    ensure!(noticed <= Duration::from_secs(10), "crash detection took too long: {noticed:?}");
+    wait_for_members(&members, &["a"]).await?;
+    let delay = crashed_at.elapsed();
+    println!("crash detected after {delay:?}");
+    ensure!(delay <= Duration::from_secs(10), "crash detection took too long: {delay:?}");
 
     println!("c restarts with the same name and a new incarnation");
     sleep(Duration::from_secs(1)).await;
     let c = start("c").await?;
-    until(&members, &["a", "c"]).await?;
+    wait_for_members(&members, &["a", "c"]).await?;
     c.shutdown().await?;
     a.shutdown().await?;
     Ok(())

@@ -40,8 +40,8 @@ async fn place_order(pool: &PgPool, outbox: &Outbox, order: i64) -> anyhow::Resu
     Ok(())
 }
 
-/// Ships published orders, up to order `upto`. It can be stopped and restarted at any point.
-async fn ship(bus: &Bus, pool: &PgPool, upto: i64) -> anyhow::Result<()> {
+/// Ships published orders, up to order `last_order`. It can be stopped and restarted at any point.
+async fn ship(bus: &Bus, pool: &PgPool, last_order: i64) -> anyhow::Result<()> {
     let saved: Option<String> =
         sqlx::query_scalar("select cursor from followed").fetch_optional(pool).await?;
     let start = match saved {
@@ -64,7 +64,7 @@ async fn ship(bus: &Bus, pool: &PgPool, upto: i64) -> anyhow::Result<()> {
         sqlx::query(SAVE_CURSOR).bind(cursor).execute(&mut *tx).await?;
         tx.commit().await?;
         println!("shipped order {order}");
-        if order >= upto {
+        if order >= last_order {
             break;
         }
     }
@@ -85,14 +85,14 @@ async fn main() -> anyhow::Result<()> {
         sqlx::query(statement).execute(pool).await?;
     }
 
-    for (orders, last) in [(1..=4, 4), (5..=8, 8)] {
+    for (orders, last_order) in [(1..=4, 4), (5..=8, 8)] {
         for order in orders {
             if let Err(error) = place_order(pool, &outbox, order).await {
                 println!("{error}");
             }
         }
         // The consumer is restarted in each round, but doesn't miss any messages.
-        timeout(Duration::from_secs(30), ship(&node.bus(), pool, last)).await??;
+        timeout(Duration::from_secs(30), ship(&node.bus(), pool, last_order)).await??;
     }
 
     let shipped: Vec<i64> =

@@ -39,7 +39,7 @@ const APPLY: &str = "\
     select case count(*) when 16 then max(id) else greatest($1, $2) end from batch";
 
 /// Counts the accounts with a version that is missing, repeated or out of order.
-const WRONG: &str = "select count(*) from histories full join \
+const COUNT_WRONG: &str = "select count(*) from histories full join \
     (select account, array_agg(version order by version) as expected from events group by account) \
     as e using (account) where versions is distinct from expected";
 
@@ -62,7 +62,7 @@ async fn project(shard: OwnedShard, events: EventTable, pool: PgPool) -> WorkRes
 }
 
 /// Waits until at least `events` events have been applied.
-async fn reach(pool: &PgPool, events: i64) -> anyhow::Result<()> {
+async fn wait_until_applied(pool: &PgPool, events: i64) -> anyhow::Result<()> {
     let applied = "select coalesce(sum(cardinality(versions)), 0) from histories";
     let poll = async {
         while sqlx::query_scalar::<_, i64>(applied).fetch_one(pool).await? < events {
@@ -89,11 +89,11 @@ async fn main() -> anyhow::Result<()> {
 
     let backend = connect().await?; // creates the schema
     sqlx::raw_sql(SETUP).execute(pool).await?;
-    let (a, first) = start("a", backend).await?;
-    let (b, second) = start("b", connect().await?).await?;
-    reach(pool, BACKLOG / 4).await?;
+    let (a, a_worker) = start("a", backend).await?;
+    let (b, b_worker) = start("b", connect().await?).await?;
+    wait_until_applied(pool, BACKLOG / 4).await?;
     a.shutdown().await?; // a finishes its batches, and b resumes from a's checkpoints
-    reach(pool, BACKLOG).await?;
+    wait_until_applied(pool, BACKLOG).await?;
 
     // A slow transaction draws the lowest new ID. It also starts before account 0's version 100 is
     // written, but goes on to write version 101.
@@ -105,11 +105,11 @@ async fn main() -> anyhow::Result<()> {
     sleep(Duration::from_millis(300)).await;
     slow.commit().await?;
 
-    reach(pool, BACKLOG + 3).await?;
+    wait_until_applied(pool, BACKLOG + 3).await?;
     b.shutdown().await?;
-    first.await??;
-    second.await??;
-    let wrong: i64 = sqlx::query_scalar(WRONG).fetch_one(pool).await?;
+    a_worker.await??;
+    b_worker.await??;
+    let wrong: i64 = sqlx::query_scalar(COUNT_WRONG).fetch_one(pool).await?;
     ensure!(wrong == 0, "{wrong} histories differ from the events");
     println!("{} events, each applied once and in order", BACKLOG + 3);
     scratch.remove().await

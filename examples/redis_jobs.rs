@@ -19,15 +19,15 @@ const TTL: Duration = Duration::from_millis(500);
 const JOBS: u64 = 60;
 /// The job at which the first feeder is suspended. The pause falls between its leadership check and
 /// its write.
-const PAUSE: u64 = 20;
+const PAUSE_AT_JOB: u64 = 20;
 
 /// Appends jobs to a stream, and records the number of the last job it added.
 struct Feeder {
     name: &'static str,
     redis: RedisBackend,
     client: redis::Client,
-    queue: String,
-    last: String,
+    queue_key: String,
+    last_job_key: String,
 }
 
 impl Feeder {
@@ -36,8 +36,8 @@ impl Feeder {
             name,
             redis: RedisBackend::connect(space.config()?).await?,
             client: space.client().clone(),
-            queue: format!("{}:jobs", space.name()),
-            last: format!("{}:last", space.name()),
+            queue_key: format!("{}:jobs", space.name()),
+            last_job_key: format!("{}:last", space.name()),
         })
     }
 
@@ -46,7 +46,13 @@ impl Feeder {
         let node =
             Node::builder("billing").member(self.name).backend(self.redis.clone()).start().await?;
         let election = node.election(ElectionConfig::new("feeder").ttl(TTL));
-        while !self.feed(&election.campaign().await?).await? {}
+        loop {
+            let term = election.campaign().await?;
+            let is_done = self.feed(&term).await?;
+            if is_done {
+                break;
+            }
+        }
         node.shutdown().await?;
         Ok(())
     }
@@ -56,16 +62,19 @@ impl Feeder {
         println!("{} became leader", self.name);
         let mut connection = self.client.get_multiplexed_async_connection().await?;
         // Earlier leaders can no longer write, so it is safe to resume after their last job.
-        let last: Option<u64> = connection.get(&self.last).await?;
-        for job in last.unwrap_or(0) + 1..=JOBS {
+        let last_job: Option<u64> = connection.get(&self.last_job_key).await?;
+        for job in last_job.unwrap_or(0) + 1..=JOBS {
             sleep(Duration::from_millis(10)).await; // simulates the work of preparing a job
             let Ok(token) = term.token() else {
                 return Ok(false);
             };
             let fields = [("job", job.to_string()), ("token", token.to_string())];
-            let writes =
-                self.redis.fenced(term).xadd(&self.queue, fields).set(&self.last, job.to_string());
-            if self.name == "a" && job == PAUSE {
+            let writes = self
+                .redis
+                .fenced(term)
+                .xadd(&self.queue_key, fields)
+                .set(&self.last_job_key, job.to_string());
+            if self.name == "a" && job == PAUSE_AT_JOB {
                 thread::sleep(4 * TTL); // simulates a suspended machine
             }
             match writes.apply().await {
@@ -94,7 +103,7 @@ fn runtime() -> std::io::Result<Runtime> {
 }
 
 /// Returns the jobs in the queue, each with the token under which it was written.
-async fn queue(space: &Space) -> anyhow::Result<Vec<(u64, u64)>> {
+async fn read_queue(space: &Space) -> anyhow::Result<Vec<(u64, u64)>> {
     let mut connection = space.client().get_multiplexed_async_connection().await?;
     let entries: Vec<(String, [String; 4])> = redis::cmd("XRANGE")
         .arg(format!("{}:jobs", space.name()))
@@ -110,7 +119,7 @@ pub(crate) fn demonstrate(space: &Space) -> anyhow::Result<()> {
     let runtime = runtime()?;
     let first = start(space, "a");
     runtime.block_on(async {
-        while queue(space).await?.is_empty() && !first.is_finished() {
+        while read_queue(space).await?.is_empty() && !first.is_finished() {
             sleep(Duration::from_millis(5)).await;
         }
         anyhow::Ok(())
@@ -119,11 +128,11 @@ pub(crate) fn demonstrate(space: &Space) -> anyhow::Result<()> {
         feeder.join().map_err(|_| anyhow::anyhow!("a feeder panicked"))??;
     }
 
-    let fed = runtime.block_on(queue(space))?;
-    let jobs = fed.iter().map(|(job, _)| *job);
-    ensure!(jobs.eq(1..=JOBS), "jobs are missing, duplicated or out of order: {fed:?}");
-    let tokens = fed.iter().map(|(_, token)| token);
-    ensure!(tokens.is_sorted(), "a former leader's write was accepted: {fed:?}");
+    let entries = runtime.block_on(read_queue(space))?;
+    let jobs = entries.iter().map(|(job, _)| *job);
+    ensure!(jobs.eq(1..=JOBS), "jobs are missing, duplicated or out of order: {entries:?}");
+    let tokens = entries.iter().map(|(_, token)| token);
+    ensure!(tokens.is_sorted(), "a former leader's write was accepted: {entries:?}");
     println!("{JOBS} jobs enqueued exactly once, in order, across a failover");
     Ok(())
 }

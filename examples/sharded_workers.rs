@@ -17,28 +17,28 @@ const SHARDS: u16 = 16;
 
 /// The owner and position of each shard. This is only used to verify the example, so you don't need
 /// it in your own code.
-type Seen = Arc<Mutex<BTreeMap<u16, (String, u64)>>>;
+type Progress = Arc<Mutex<BTreeMap<u16, (String, u64)>>>;
 
 /// Resumes a shard from its last checkpoint and processes it for as long as this node is the owner.
-async fn count(shard: OwnedShard, node: String, seen: Seen) -> WorkResult {
+async fn count(shard: OwnedShard, node: String, progress: Progress) -> WorkResult {
     let mut position: u64 = shard.load().await?.unwrap_or(0);
     while shard.tick(Duration::from_millis(100)).await {
         position += 1;
         // The store rejects this if another node now owns the shard.
         shard.save(position).await?;
-        let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-        let (_, before) = seen.get(&shard.id().get()).cloned().unwrap_or_default();
-        if position != before + 1 {
-            return Err(format!("shard {} went from {before} to {position}", shard.id()).into());
+        let mut progress = progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let (_, previous) = progress.get(&shard.id().get()).cloned().unwrap_or_default();
+        if position != previous + 1 {
+            return Err(format!("shard {} went from {previous} to {position}", shard.id()).into());
         }
-        seen.insert(shard.id().get(), (node.clone(), position));
+        progress.insert(shard.id().get(), (node.clone(), position));
     }
     Ok(())
 }
 
-fn show(when: &str, seen: &Seen) -> BTreeMap<String, Vec<u16>> {
+fn show(when: &str, progress: &Progress) -> BTreeMap<String, Vec<u16>> {
     let mut shards: BTreeMap<String, Vec<u16>> = BTreeMap::new();
-    for (shard, (node, _)) in &*seen.lock().unwrap_or_else(PoisonError::into_inner) {
+    for (shard, (node, _)) in &*progress.lock().unwrap_or_else(PoisonError::into_inner) {
         shards.entry(node.clone()).or_default().push(*shard);
     }
     println!("{when}:");
@@ -52,21 +52,22 @@ fn show(when: &str, seen: &Seen) -> BTreeMap<String, Vec<u16>> {
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> anyhow::Result<()> {
     let store = MemoryStore::new();
-    let seen = Seen::default();
+    let progress = Progress::default();
     let mut nodes = Vec::new();
     let mut workers = Vec::new();
     for name in ["a", "b", "c"] {
         let node = Node::builder("shop").member(name).backend(store.connect(name)).start().await?;
         // Stop the example if a worker fails, instead of retrying.
         let config = ShardConfig::new("orders", SHARDS).on_error(OnError::Stop);
-        let seen = seen.clone();
-        let worker = node.sharding(config).run(move |shard| count(shard, name.to_owned(), seen));
+        let progress = progress.clone();
+        let worker =
+            node.sharding(config).run(move |shard| count(shard, name.to_owned(), progress));
         workers.push(tokio::spawn(worker));
         nodes.push(node);
     }
 
     sleep(Duration::from_secs(10)).await;
-    let shards = show("after 10 s", &seen);
+    let shards = show("after 10 s", &progress);
     ensure!(
         shards.values().all(|own| (5..=6).contains(&own.len())),
         "the shards are unbalanced: {shards:?}"
@@ -76,7 +77,7 @@ async fn main() -> anyhow::Result<()> {
     workers.remove(0).abort();
     drop(nodes.remove(0));
     sleep(Duration::from_mins(1)).await;
-    let shards = show("one minute after node a crashed", &seen);
+    let shards = show("one minute after node a crashed", &progress);
     ensure!(!shards.contains_key("a"), "the crashed node still owns shards: {shards:?}");
     let owned: usize = shards.values().map(Vec::len).sum();
     ensure!(owned == usize::from(SHARDS), "some shards have no owner: {shards:?}");

@@ -28,7 +28,7 @@ async fn schedule(node: &Node, jobs: &Jobs) -> Result<(), RunError> {
         .await
 }
 
-fn last(jobs: &Jobs) -> Option<String> {
+fn last_runner(jobs: &Jobs) -> Option<String> {
     jobs.lock().unwrap_or_else(PoisonError::into_inner).last().cloned()
 }
 
@@ -44,10 +44,10 @@ async fn disconnect_the_leader() -> anyhow::Result<(String, String)> {
 
     let script = async {
         sleep(Duration::from_mins(1)).await;
-        let first = last(&jobs).context("no jobs ran")?;
+        let first = last_runner(&jobs).context("no jobs ran")?;
         store.link(first.as_str()).cut();
         sleep(Duration::from_mins(1)).await;
-        let second = last(&jobs).context("no jobs ran")?;
+        let second = last_runner(&jobs).context("no jobs ran")?;
         ensure!(second != first, "the standby did not take over from the disconnected leader");
         Ok((first, second))
     };

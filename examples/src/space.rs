@@ -11,7 +11,7 @@ use tokio::time::timeout;
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The number of keys scanned per request.
-const STEP: usize = 1_000;
+const SCAN_COUNT: usize = 1_000;
 
 /// A temporary Redis namespace.
 #[derive(Debug, Clone)]
@@ -95,7 +95,7 @@ impl Space {
                 .arg("MATCH")
                 .arg(format!("*{}*", self.name))
                 .arg("COUNT")
-                .arg(STEP)
+                .arg(SCAN_COUNT)
                 .query_async(&mut connection)
                 .await?;
             for key in keys {
