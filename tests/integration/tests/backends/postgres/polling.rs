@@ -1,6 +1,5 @@
 //! Waits behind a pooler, where polling replaces notifications (P31), and the pooler's warnings.
 
-use std::sync::mpsc;
 use std::time::Duration;
 
 use coordinator_core::{Bytes, FencingToken, Group, Join, Keyspace, Renewal, Swap, Swapped};
@@ -8,11 +7,10 @@ use coordinator_harness::{PgBouncer, Pooling, Warnings};
 use coordinator_integration::postgres::client;
 use coordinator_postgres::{PostgresConfig, Spill};
 use futures_util::poll;
-use tokio::task::spawn_blocking;
-use tokio::time::{advance, pause, timeout};
+use tokio::time::{advance, timeout};
 
 use crate::postgres::store::{Store, backend, claim, granted, locks};
-use crate::postgres::waits::{LONG, LONG_TTL};
+use crate::postgres::waits::{LONG, LONG_TTL, with_time_stopped};
 
 /// Returns a store, a pooler in front of it, and the configuration that connects through that.
 async fn pooled(settings: &[(&str, &str)]) -> Option<(Store, PgBouncer, PostgresConfig)> {
@@ -37,10 +35,6 @@ async fn a_young_waiter_notices_its_turn_before_it_renews_its_place() {
     let wanted = claim("k", "b");
     let token = granted(&holder, &held).await;
 
-    pause();
-    // A blocking task keeps the paused clock from advancing by itself.
-    let (_running, finished) = mpsc::channel::<()>();
-    let deadline = spawn_blocking(move || finished.recv_timeout(LONG));
     let release = async {
         let queued = "select exists (select from {schema}.lease_waiter)";
         while !store.scalar::<bool>(queued).await {}
@@ -49,39 +43,33 @@ async fn a_young_waiter_notices_its_turn_before_it_renews_its_place() {
         advance(Duration::from_millis(100)).await;
     };
     let handoff = async { tokio::join!(waiter.wait_turn(&wanted), release).0 };
-    tokio::select! {
-        biased;
-        _ = deadline => panic!("the waiter was not woken"),
-        woken = handoff => woken.expect("request failed"),
-    }
+    with_time_stopped("the waiter is woken", handoff).await.expect("request failed");
     granted(&waiter, &wanted).await;
 }
 
 /// P31.
 #[tokio::test]
-async fn an_observer_notices_each_release() {
+async fn an_observer_notices_a_release() {
     let Some((_store, _pooler, config)) = pooled(&[]).await else {
         return;
     };
     let holder = locks(config.clone()).await;
     let observer = locks(config).await;
-    for owner in ["a", "b", "c"] {
-        let held = claim("k", owner);
-        let token = granted(&holder, &held).await;
-        let is_held = async || {
-            let holder = observer.holder(&held.key).await;
-            holder.expect("request failed").is_some()
-        };
-        let mut changed = observer.changed(&held.key);
-        assert!(poll!(&mut changed).is_pending());
-        // Requests are pipelined, so the wait has now read the lease.
-        assert!(is_held().await);
-        let released = holder.release(&held, token, None).await;
-        released.expect("request failed");
-        // The lease would outlast this timeout.
-        let woken = timeout(LONG / 2, changed).await;
-        woken.expect("not woken").expect("request failed");
-    }
+    let held = claim("k", "a");
+    let token = granted(&holder, &held).await;
+    // The first poll always wakes the observer. After that, only the release can.
+    let woken = timeout(LONG / 2, observer.changed(&held.key)).await;
+    woken.expect("not woken by the first poll").expect("request failed");
+
+    let mut changed = observer.changed(&held.key);
+    assert!(poll!(&mut changed).is_pending());
+    // Requests are pipelined, so the wait has now read the lease.
+    assert!(observer.holder(&held.key).await.expect("request failed").is_some());
+    assert!(poll!(&mut changed).is_pending());
+    holder.release(&held, token, None).await.expect("request failed");
+    // The lease would outlast this timeout.
+    let woken = timeout(LONG / 2, changed).await;
+    woken.expect("not woken by the release").expect("request failed");
 }
 
 /// P31.

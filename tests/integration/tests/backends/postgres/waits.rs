@@ -1,10 +1,12 @@
 //! Helpers that wait for events or server state, with a shared deadline.
 
+use std::sync::mpsc;
 use std::time::Duration;
 
 use coordinator_harness::Schema;
 use coordinator_integration::postgres::client;
-use tokio::time::{sleep, timeout};
+use tokio::task::spawn_blocking;
+use tokio::time::{pause, resume, sleep, timeout};
 use tokio_postgres::Client;
 
 use crate::postgres::fixtures::disable_polling_sql;
@@ -27,6 +29,21 @@ pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) 
     };
     let held = timeout(LONG, polls).await;
     assert!(held.is_ok(), "timed out waiting until {what}");
+}
+
+/// Awaits `future` with tokio's clock paused. No timer fires unless the future advances the clock.
+pub(crate) async fn with_time_stopped<T>(what: &str, future: impl Future<Output = T>) -> T {
+    pause();
+    // A blocking task keeps the paused clock from advancing automatically.
+    let (_running, finished) = mpsc::channel::<()>();
+    let deadline = spawn_blocking(move || finished.recv_timeout(LONG));
+    let output = tokio::select! {
+        biased;
+        _ = deadline => panic!("timed out waiting until {what}"),
+        output = future => output,
+    };
+    resume();
+    output
 }
 
 /// Polls until a query returns exactly `count` rows.

@@ -1,16 +1,14 @@
 //! The durable bus behind a pooler, where its subscribers poll.
 
-use std::sync::mpsc;
 use std::time::Duration;
 
 use coordinator_core::{Backend, ErrorKind, Start, Topic};
 use coordinator_harness::{PgBouncer, Pooling, Postgres, Schema};
 use coordinator_postgres::{Cursors, PostgresBackend, Spill};
-use tokio::task::spawn_blocking;
-use tokio::time::{advance, pause};
+use tokio::time::advance;
 
 use super::kit::{Kit, MODES, Publisher, bus_of, subscribe, text};
-use crate::postgres::waits::LONG;
+use crate::postgres::waits::with_time_stopped;
 
 /// Fails any transaction that stores a message with synchronous commit off.
 const REQUIRE_FLUSH: &str = "
@@ -94,14 +92,10 @@ async fn a_subscriber_polls_quickly_after_a_message() {
     publisher.publish(wire, "second").await;
     assert_eq!(text(&witness.frame().await), "second");
 
-    pause();
-    // A blocking task keeps the paused clock from advancing by itself.
-    let (_running, finished) = mpsc::channel::<()>();
-    let deadline = spawn_blocking(move || finished.recv_timeout(LONG));
-    advance(Duration::from_millis(200)).await;
-    tokio::select! {
-        biased;
-        _ = deadline => panic!("the subscriber did not poll"),
-        frame = feed.frame() => assert_eq!(text(&frame), "second"),
-    }
+    let next_frame = async {
+        advance(Duration::from_millis(200)).await;
+        feed.frame().await
+    };
+    let frame = with_time_stopped("the subscriber polls", next_frame).await;
+    assert_eq!(text(&frame), "second");
 }
