@@ -132,10 +132,11 @@ impl AssignmentRequests for Assignments {
         known: Option<Epoch>,
     ) -> Result<(), StoreError> {
         let id = keyspace_id(group, keyspace);
-        let mut waiter = self.connections.watch(Subject::Assignment(id));
+        let group = group_id(group);
+        let mut waiter = self.connections.watch(Subject::Assignment { group, keyspace: id });
         // A change to the group precedes a new assignment, so it makes the poller speed up (P31).
         let poller = self.connections.poller();
-        let _group = poller.map(|poller| poller.watch(Subject::Group(group_id(group))));
+        let _group = poller.map(|poller| poller.watch(Subject::Group(group)));
         while self.epoch(&id).await? == known {
             waiter.notified().await;
         }

@@ -352,7 +352,7 @@ impl Connections {
         let kind = match subject {
             Subject::Lease(_) | Subject::Turn { .. } => NotificationKind::Lease,
             Subject::Group(_) => NotificationKind::Members,
-            Subject::Assignment(_) => NotificationKind::Assignment,
+            Subject::Assignment { .. } => NotificationKind::Assignment,
         };
         self.listen(kind, subject.id())
     }

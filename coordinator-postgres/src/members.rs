@@ -134,7 +134,7 @@ impl Members {
         }
         let snapshot = snapshot.unwrap_or_default();
         if let Some(poller) = self.connections.poller() {
-            poller.set_group_size(snapshot.live().count());
+            poller.set_group_size(group_id(group), snapshot.live().count());
         }
         Ok(snapshot)
     }

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
+use uuid::Uuid;
 
 pub(crate) use self::watches::Subject;
 use self::watches::{Reading, Watches};
@@ -72,8 +73,8 @@ impl Poller {
     }
 
     /// Records the number of live members, all of which poll after a change to the group.
-    pub(crate) fn set_group_size(&self, members: usize) {
-        self.shared.watches.lock().set_group_size(members);
+    pub(crate) fn set_group_size(&self, group: Uuid, members: usize) {
+        self.shared.watches.lock().set_group_size(group, members, Instant::now());
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) enum Subject {
     /// A group's members or reports change.
     Group(Uuid),
     /// A keyspace's assignment changes.
-    Assignment(Uuid),
+    Assignment { group: Uuid, keyspace: Uuid },
 }
 
 impl Subject {
@@ -38,7 +38,15 @@ impl Subject {
             Self::Turn { lease: id, .. }
             | Self::Lease(id)
             | Self::Group(id)
-            | Self::Assignment(id) => id,
+            | Self::Assignment { keyspace: id, .. } => id,
+        }
+    }
+
+    /// Returns the group whose members all poll this subject, if any.
+    fn group(self) -> Option<Uuid> {
+        match self {
+            Self::Group(group) | Self::Assignment { group, .. } => Some(group),
+            Self::Lease(_) | Self::Turn { .. } => None,
         }
     }
 
@@ -46,7 +54,7 @@ impl Subject {
     pub(super) fn claim(self) -> QueuedClaim {
         match self {
             Self::Turn { instance, attempt, .. } => QueuedClaim { instance, attempt },
-            Self::Lease(_) | Self::Group(_) | Self::Assignment(_) => {
+            Self::Lease(_) | Self::Group(_) | Self::Assignment { .. } => {
                 QueuedClaim { instance: Uuid::nil(), attempt: 0 }
             }
         }
@@ -78,6 +86,16 @@ struct Watch {
     polled_at: Instant,
 }
 
+/// What determines how often a group and its assignments are polled.
+#[derive(Debug)]
+struct GroupPace {
+    members: u32,
+    /// The last change to the group or one of its assignments. A handoff alternates between the two,
+    /// so either one announces a change to the other.
+    changed_at: Option<Instant>,
+    updated_at: Instant,
+}
+
 /// A subject's next poll, which is due `delay` after the `previous` one.
 struct ScheduledPoll {
     subject: Subject,
@@ -90,10 +108,7 @@ struct ScheduledPoll {
 pub(super) struct Watches {
     waiters: Waiters<Subject>,
     by_subject: BTreeMap<Subject, Watch>,
-    /// The last change to any group or assignment. A handoff alternates between the two, so either
-    /// one announces a change to the other.
-    group_changed_at: Option<Instant>,
-    group_size: u32,
+    groups: BTreeMap<Uuid, GroupPace>,
 }
 
 impl Watches {
@@ -106,8 +121,8 @@ impl Watches {
         self.waiters.add(subject)
     }
 
-    pub(super) fn set_group_size(&mut self, members: usize) {
-        self.group_size = u32::try_from(members).unwrap_or(u32::MAX);
+    pub(super) fn set_group_size(&mut self, group: Uuid, members: usize, now: Instant) {
+        self.pace_mut(group, now).members = u32::try_from(members).unwrap_or(u32::MAX);
     }
 
     /// Returns when the first subject is due, or `None` if there are no waiters.
@@ -125,8 +140,11 @@ impl Watches {
             awaited.contains(subject) || (may_resume && now < watch.polled_at + REMEMBER_FOR)
         });
         let is_any_due = self.schedule(&awaited).any(|poll| poll.previous + poll.delay <= now);
+        if !is_any_due {
+            return Vec::new();
+        }
         self.schedule(&awaited)
-            .filter(|poll| is_any_due && poll.previous + poll.delay / 2 <= now)
+            .filter(|poll| poll.previous + poll.delay / 2 <= now)
             .map(|poll| poll.subject)
             .collect()
     }
@@ -143,8 +161,8 @@ impl Watches {
             watch.polled_at = now;
             if is_new && previous.is_some() {
                 watch.changed_at = now;
-                if matches!(subject, Subject::Group(_) | Subject::Assignment(_)) {
-                    self.group_changed_at = Some(now);
+                if let Some(group) = subject.group() {
+                    self.pace_mut(group, now).changed_at = Some(now);
                 }
             }
             let wakes = match subject {
@@ -152,7 +170,7 @@ impl Watches {
                     let was_turn = previous.is_some_and(|previous| previous.is_turn);
                     reading.is_turn && (is_new || !was_turn)
                 }
-                Subject::Lease(_) | Subject::Group(_) | Subject::Assignment(_) => is_new,
+                Subject::Lease(_) | Subject::Group(_) | Subject::Assignment { .. } => is_new,
             };
             if wakes {
                 self.waiters.notify(subject, None);
@@ -167,6 +185,22 @@ impl Watches {
                 watch.polled_at = now;
             }
         }
+    }
+
+    /// Returns a group's pace, adding it if necessary. Adding one forgets the groups that are no
+    /// longer in use.
+    fn pace_mut(&mut self, group: Uuid, now: Instant) -> &mut GroupPace {
+        if !self.groups.contains_key(&group) {
+            self.groups.retain(|group, pace| {
+                let is_watched = self.by_subject.contains_key(&Subject::Group(*group));
+                is_watched || now < pace.updated_at + REMEMBER_FOR
+            });
+        }
+        self.groups.entry(group).and_modify(|pace| pace.updated_at = now).or_insert(GroupPace {
+            members: 0,
+            changed_at: None,
+            updated_at: now,
+        })
     }
 
     fn awaited(&mut self) -> BTreeSet<Subject> {
@@ -194,11 +228,14 @@ impl Watches {
                 let ahead = watch.reading.map_or(0, |reading| reading.waiters_ahead);
                 (poll_delay(quiet_for, SHORTEST_DELAY) * (ahead + 1)).min(LONGEST_DELAY)
             }
-            Subject::Group(_) | Subject::Assignment(_) => {
-                let quiet_for = self.group_changed_at.map_or(quiet_for, |changed_at| {
+            Subject::Group(group) | Subject::Assignment { group, .. } => {
+                let Some(pace) = self.groups.get(&group) else {
+                    return poll_delay(quiet_for, SHORTEST_GROUP_DELAY);
+                };
+                let quiet_for = pace.changed_at.map_or(quiet_for, |changed_at| {
                     quiet_for.min(watch.polled_at.duration_since(changed_at))
                 });
-                let shortest = SHORTEST_GROUP_DELAY.max(DELAY_PER_MEMBER * self.group_size);
+                let shortest = SHORTEST_GROUP_DELAY.max(DELAY_PER_MEMBER * pace.members);
                 poll_delay(quiet_for, shortest)
             }
         }
@@ -212,7 +249,7 @@ mod tests {
     use super::*;
 
     const GROUP: Subject = Subject::Group(Uuid::nil());
-    const ASSIGNMENT: Subject = Subject::Assignment(Uuid::nil());
+    const ASSIGNMENT: Subject = Subject::Assignment { group: Uuid::nil(), keyspace: Uuid::nil() };
     const LEASE: Subject = Subject::Lease(Uuid::nil());
     const TURN: Subject = Subject::Turn { lease: Uuid::nil(), instance: Uuid::nil(), attempt: 1 };
     const MINUTE: Duration = Duration::from_mins(1);
@@ -273,8 +310,40 @@ mod tests {
         watches.polled(&[GROUP], &[version(1)], start + MINUTE);
         assert_eq!(delay_of(&watches, ASSIGNMENT), SHORTEST_GROUP_DELAY);
         assert_eq!(delay_of(&watches, LEASE), LONGEST_DELAY);
-        watches.set_group_size(1_000);
+        watches.set_group_size(GROUP.id(), 1_000, start + MINUTE);
         assert_eq!(delay_of(&watches, ASSIGNMENT), LONGEST_DELAY);
+    }
+
+    /// P31.
+    #[test]
+    fn a_groups_size_and_changes_do_not_affect_another_group() {
+        let start = Instant::now();
+        let small = Subject::Group(Uuid::max());
+        let mut watches = Watches::default();
+        watches.set_group_size(GROUP.id(), 100, start);
+        let _waiters = [GROUP, ASSIGNMENT, small].map(|subject| watches.add(subject, start));
+        let now = start + MINUTE;
+        poll_until(&mut watches, now);
+
+        watches.set_group_size(small.id(), 2, now);
+        watches.polled(&[small], &[version(1)], now);
+        assert_eq!(delay_of(&watches, small), SHORTEST_GROUP_DELAY);
+        assert_eq!(delay_of(&watches, ASSIGNMENT), LONGEST_DELAY);
+
+        watches.polled(&[GROUP], &[version(1)], now);
+        assert_eq!(delay_of(&watches, ASSIGNMENT), DELAY_PER_MEMBER * 100);
+    }
+
+    #[test]
+    fn groups_that_are_neither_watched_nor_read_are_forgotten() {
+        let start = Instant::now();
+        let [unused, read_again, new] = [1, 2, 3].map(Uuid::from_u128);
+        let mut watches = Watches::default();
+        watches.set_group_size(unused, 1, start);
+        watches.set_group_size(read_again, 1, start);
+        watches.set_group_size(read_again, 1, start + MINUTE);
+        watches.set_group_size(new, 1, start + MINUTE);
+        assert!(watches.groups.keys().eq(&[read_again, new]));
     }
 
     /// P31.
