@@ -102,6 +102,10 @@ impl<R: LeaseRequests, S: StoreInfo> LockBackend for StoreAdapter<R, S> {
             .map_err(|error| error.into_lock_error("renew", &claim.key))
     }
 
+    fn __flush_renewals(&self) {
+        self.requests.__flush_renewals();
+    }
+
     async fn release(
         &self,
         claim: &Claim,

@@ -390,6 +390,12 @@ pub trait LockBackend: Send + Sync + 'static {
         Err(LockError::rejected("change", STORE_KEY, UNSUPPORTED))
     }
 
+    /// Hints that a release is waiting for a renewal, so the backend should stop delaying renewals
+    /// to batch them. Not part of the public API.
+    // See P20 and W6.
+    #[doc(hidden)]
+    fn __flush_renewals(&self) {}
+
     /// Returns the backend's optional features.
     fn capabilities(&self) -> LockCapabilities {
         LockCapabilities::new()

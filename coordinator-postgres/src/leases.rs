@@ -376,6 +376,10 @@ impl LeaseRequests for LeaseStore {
         renewal
     }
 
+    fn __flush_renewals(&self) {
+        self.renewals.flush();
+    }
+
     async fn release(
         &self,
         claim: &Claim,

@@ -48,6 +48,9 @@ pub trait LeaseRequests: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(Renewal, Option<MemoryId>), StoreError>> + Send {
         async move { Ok((self.renew(claim, token).await?, None)) }
     }
+    /// Only implemented by the Postgres backend. Not part of the public API.
+    #[doc(hidden)]
+    fn __flush_renewals(&self) {}
     /// See [`LockBackend::release`].
     fn release(
         &self,

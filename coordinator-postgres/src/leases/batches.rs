@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{ErrorKind, FencingToken, Holder, Instance, MemberId};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::{Column, Row};
 use tokio_util::task::AbortOnDropHandle;
@@ -161,6 +161,7 @@ type RequestQueue = mpsc::Sender<QueuedRequest>;
 #[derive(Debug)]
 pub(super) struct RequestBatcher {
     queue: RequestQueue,
+    flush: Arc<Notify>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -174,8 +175,9 @@ impl RequestBatcher {
     ) -> Self {
         let (queue, requests) = mpsc::channel(MAX_QUEUED);
         let abandoned = abandoned.map(|batcher| batcher.queue.clone());
-        let task = send_all(connections.clone(), operation, requests, abandoned);
-        Self { queue, _task: AbortOnDropHandle::new(tokio::spawn(task)) }
+        let flush = Arc::new(Notify::new());
+        let task = send_all(connections.clone(), operation, requests, flush.clone(), abandoned);
+        Self { queue, flush, _task: AbortOnDropHandle::new(tokio::spawn(task)) }
     }
 
     /// Sends a request, retrying while the lease row is locked.
@@ -195,6 +197,11 @@ impl RequestBatcher {
         }
     }
 
+    /// Ends the delay of the batch that is being gathered, or else of the next one.
+    pub(super) fn flush(&self) {
+        self.flush.notify_one();
+    }
+
     /// Sends a request without waiting for the response.
     pub(super) fn send(&self, request: Request) {
         drop(self.queue.try_send(QueuedRequest { request, reply: None }));
@@ -205,6 +212,7 @@ async fn send_all(
     connections: Arc<Connections>,
     operation: Operation,
     mut requests: mpsc::Receiver<QueuedRequest>,
+    flush: Arc<Notify>,
     abandoned: Option<RequestQueue>,
 ) {
     let renews = operation == Operation::Renew;
@@ -219,7 +227,12 @@ async fn send_all(
         let session = connections.control().current().and_then(|session| session.pid());
         let is_same_session = session.is_some() && session == previous_session;
         if renews && is_same_session {
-            gather_renewals(&mut requests, &mut batch, &delays, sent_at).await;
+            tokio::select! {
+                // A flush must include the renewals that are already queued.
+                biased;
+                () = gather_renewals(&mut requests, &mut batch, &delays, sent_at) => {}
+                () = flush.notified() => {}
+            }
         }
         sent_at = Instant::now();
         previous_session = session;
@@ -261,7 +274,7 @@ async fn send_all(
 }
 
 /// Adds renewals to `batch` until it is full or one of them can't wait any longer. They arrive at
-/// different times, so most would otherwise get a statement of their own.
+/// different times, so most would otherwise get a statement of their own. Cancel safe.
 async fn gather_renewals(
     requests: &mut mpsc::Receiver<QueuedRequest>,
     batch: &mut Vec<QueuedRequest>,

@@ -171,6 +171,7 @@ forward! {
                 = Call::ChangeStore, STORE_KEY.into();
         }
         properties {
+            __flush_renewals as flush_renewals() -> ();
             capabilities as lock_capabilities() -> LockCapabilities;
             store as lock_store() -> StoreId;
             guarantees as lock_guarantees() -> Guarantees;

@@ -151,6 +151,10 @@ impl LockBackend for LiveLocks {
         }
     }
 
+    fn __flush_renewals(&self) {
+        self.store.__flush_renewals();
+    }
+
     /// Releases the lease in the store first, so that the lease is free by the time the next member
     /// wins the vote.
     async fn release(

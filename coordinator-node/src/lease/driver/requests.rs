@@ -83,6 +83,11 @@ impl Driver {
     ) {
         let renewing = self.renewing.clone();
         let release = self.call(move |locks, claim| async move {
+            let is_renewing = renewing.try_write().is_err();
+            if is_renewing {
+                // The renewal may still be waiting for its batch (P20).
+                locks.__flush_renewals();
+            }
             let _no_renewal = renewing.write().await;
             // After either `Released` or `NotHeld`, this claim no longer holds the lease.
             locks.release(&claim, token, next.as_ref()).await.map(|_| Event::Released { request })

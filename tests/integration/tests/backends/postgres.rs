@@ -28,6 +28,7 @@ mod poolers;
 mod promotions;
 mod quarantines;
 mod released_names;
+mod renewal_delays;
 mod repairs;
 mod replaced;
 mod resets;
