@@ -45,6 +45,24 @@ impl<T> Shared<T> {
     fn read(&self) -> Ref<'_, T> {
         self.value.read().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Waits until the version differs from `seen_version`, and returns it.
+    async fn next_version(&self, seen_version: u64) -> Result<u64, Closed> {
+        loop {
+            // Register before reading the version, so a concurrent change isn't missed.
+            let changed = self.changed.notified();
+            // Read this first too, or a value sent just before the channel closes could be missed.
+            let is_closed = self.closed.load(Ordering::Acquire);
+            let version = self.version.load(Ordering::Acquire);
+            if version != seen_version {
+                return Ok(version);
+            }
+            if is_closed {
+                return Err(Closed);
+            }
+            changed.await;
+        }
+    }
 }
 
 impl<T> Sender<T> {
@@ -128,19 +146,8 @@ impl<T> Receiver<T> {
 
     /// Waits for an unseen value and marks it as seen. Cancel safe.
     pub(crate) async fn changed(&mut self) -> Result<(), Closed> {
-        loop {
-            // Register before reading the version, so a concurrent change isn't missed.
-            let changed = self.shared.changed.notified();
-            let version = self.shared.version.load(Ordering::Acquire);
-            if version != self.seen_version {
-                self.seen_version = version;
-                return Ok(());
-            }
-            if self.shared.closed.load(Ordering::Acquire) {
-                return Err(Closed);
-            }
-            changed.await;
-        }
+        self.seen_version = self.shared.next_version(self.seen_version).await?;
+        Ok(())
     }
 
     /// Waits until the value satisfies `predicate`, checking the current value first. Cancel safe.
@@ -149,15 +156,14 @@ impl<T> Receiver<T> {
         mut predicate: impl FnMut(&T) -> bool,
     ) -> Result<Ref<'_, T>, Closed> {
         loop {
-            let is_satisfied = {
+            {
                 let value = self.shared.read();
                 self.seen_version = self.shared.version.load(Ordering::Acquire);
-                predicate(&value)
-            };
-            if is_satisfied {
-                return Ok(self.shared.read());
+                if predicate(&value) {
+                    return Ok(value);
+                }
             }
-            self.changed().await?;
+            self.shared.next_version(self.seen_version).await?;
         }
     }
 }
@@ -198,6 +204,30 @@ mod tests {
             sender.send_replace(value);
         }
         assert!(waiting.await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn the_last_value_is_seen_before_the_channel_closes() {
+        let (sender, mut receiver) = channel(1);
+        sender.send_replace(2);
+        drop(sender);
+        assert_eq!(receiver.changed().await, Ok(()));
+        assert_eq!(receiver.changed().await, Err(Closed));
+    }
+
+    #[tokio::test]
+    async fn wait_for_returns_the_value_that_it_checked_while_another_thread_sends() {
+        let (sender, mut receiver) = channel(0);
+        let sending = std::thread::spawn(move || {
+            // End on an odd value, so that the last wait fails.
+            for value in 1..=200_001 {
+                sender.send_replace(value);
+            }
+        });
+        while let Ok(value) = receiver.wait_for(|value| value % 2 == 0).await {
+            assert_eq!(*value % 2, 0);
+        }
+        sending.join().unwrap();
     }
 
     #[tokio::test]
