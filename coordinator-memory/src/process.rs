@@ -86,8 +86,8 @@ impl PauseSwitch {
         }
     }
 
-    /// Returns `Ready` if the process is running. Otherwise, registers the task to be woken on
-    /// resume.
+    /// Returns `Ready` if the process is running. If it is paused, registers the task to be woken
+    /// when it resumes or crashes.
     fn poll_running(&self, cx: &Context<'_>) -> Poll<()> {
         if self.state.load(Ordering::Acquire) == RUNNING {
             return Poll::Ready(());
@@ -95,6 +95,9 @@ impl PauseSwitch {
         let mut waiting = self.waiting.lock();
         if self.state.load(Ordering::Acquire) == RUNNING {
             return Poll::Ready(());
+        }
+        if self.is_crashed() {
+            return Poll::Pending;
         }
         // Don't register the same task twice.
         if !waiting.iter().any(|waker| waker.will_wake(cx.waker())) {
@@ -106,10 +109,9 @@ impl PauseSwitch {
     /// Waits while the process is paused. Returns immediately if it has crashed.
     pub(crate) async fn until_running(&self) {
         std::future::poll_fn(|cx| {
-            if self.is_crashed() {
-                return Poll::Ready(());
-            }
-            self.poll_running(cx)
+            // Register before checking for a crash, so a concurrent one isn't missed.
+            let running = self.poll_running(cx);
+            if self.is_crashed() { Poll::Ready(()) } else { running }
         })
         .await;
     }
@@ -237,5 +239,27 @@ impl Executor for SimExecutor {
 impl fmt::Debug for SimExecutor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Process").field("pause_switch", &self.pause_switch).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn a_crash_on_another_thread_never_leaves_a_caller_waiting() {
+        let mut context = Context::from_waker(Waker::noop());
+        for _ in 0..200 {
+            let switch = PauseSwitch::new(false);
+            thread::scope(|scope| {
+                scope.spawn(|| switch.crash());
+                while !switch.is_crashed() {
+                    assert!(pin!(switch.until_running()).poll(&mut context).is_ready());
+                }
+            });
+        }
     }
 }
