@@ -53,7 +53,7 @@ pub(crate) fn is_from_standby(error: &tokio_postgres::Error) -> bool {
 /// Classifies a SQLSTATE by its class. See
 /// <https://www.postgresql.org/docs/current/errcodes-appendix.html>.
 pub(crate) fn kind_of(state: &SqlState) -> ErrorKind {
-    match &state.code()[..2] {
+    match state.code().get(..2).unwrap_or_default() {
         // A canceled statement is rolled back.
         _ if *state == SqlState::QUERY_CANCELED => ErrorKind::Unavailable,
         // Serialization, resource, limit, lock, system and transaction state errors all roll back
@@ -159,6 +159,10 @@ mod tests {
         assert_eq!(of("57P01"), ErrorKind::Indeterminate);
         assert_eq!(of("42P01"), ErrorKind::Rejected);
         assert_eq!(of("XX000"), ErrorKind::Indeterminate);
+        // Applications that use another driver pass in their own strings.
+        for malformed in ["", "4", "€"] {
+            assert_eq!(of(malformed), ErrorKind::Indeterminate);
+        }
         assert!(advice(&SqlState::from_code("53100")).is_some_and(|text| text.contains("disk")));
     }
 }

@@ -41,8 +41,8 @@ pub enum FenceError {
         /// The lease key.
         key: Key,
     },
-    /// The transaction hit a serialization failure or deadlock, and should be retried. If another
-    /// holder has taken over, the retry fails with `Refused`.
+    /// The transaction hit a serialization failure, a deadlock or its `lock_timeout`, and should be
+    /// retried. If another holder has taken over, the retry fails with `Refused`.
     #[error("fence for `{key}` conflicted with another transaction (roll back and retry)")]
     Conflict {
         /// The lease key.
@@ -50,7 +50,7 @@ pub enum FenceError {
         /// The server's error.
         source: BoxError,
     },
-    /// The connection failed or the statement was interrupted.
+    /// The connection failed, the statement was interrupted, or the server ran out of resources.
     #[error("cannot check the fence for `{key}` (roll back and retry)")]
     Unavailable {
         /// The lease key.

@@ -77,12 +77,9 @@ impl FenceStatement {
                 lease: self.lease.store.clone(),
                 found: "the transaction's database has no such schema".to_owned(),
             },
-            // A serialization failure or a deadlock.
-            Some("40001" | "40P01") => FenceError::Conflict { key, source },
-            // Anything but a connection error or an operator intervention.
-            Some(code) if !code.starts_with("08") && !code.starts_with("57") => {
-                FenceError::Rejected { key, source }
-            }
+            // A serialization failure, a deadlock or the application's `lock_timeout`.
+            Some("40001" | "40P01" | "55P03") => FenceError::Conflict { key, source },
+            Some(code) if !is_outage(code) => FenceError::Rejected { key, source },
             Some(_) | None => FenceError::Unavailable { key, source },
         }
     }
@@ -102,6 +99,12 @@ impl FenceStatement {
             parameters: [cluster, database, lease.key.as_str(), &token].map(str::to_owned).into(),
         })
     }
+}
+
+/// Returns whether a SQLSTATE is a connection error, a lack of resources, an operator intervention or
+/// a system error.
+fn is_outage(code: &str) -> bool {
+    matches!(code.get(..2), Some("08" | "53" | "57" | "58"))
 }
 
 struct Location<'a> {

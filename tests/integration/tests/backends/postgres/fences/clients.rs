@@ -4,7 +4,9 @@ use coordinator_core::{
     Backend, BusError, FeedEvent, FencingToken, Start, StoreId, Topic, with_causes,
 };
 use coordinator_harness::{PgBouncer, Pooling};
-use coordinator_postgres::{Cursors, Fence, FenceError, PostgresConfig, SaveIn, Spill};
+use coordinator_postgres::{
+    Cursors, Fence, FenceError, FenceStatement, PostgresConfig, SaveIn, Spill,
+};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection as _, PgConnection};
 use tokio::time::timeout;
@@ -52,6 +54,19 @@ macro_rules! assert_fails {
     };
 }
 
+#[tokio::test]
+async fn a_server_that_is_out_of_resources_is_unavailable() {
+    let Some(sandbox) = Sandbox::new().await else {
+        return;
+    };
+    let statement = FenceStatement::fence(sandbox.guard(KEY, 7).lease.as_ref().unwrap()).unwrap();
+    // A full disk, a lack of memory, and an I/O error.
+    for code in ["53100", "53200", "58030"] {
+        let error = statement.error(Some(code), None, "failed".into());
+        assert!(matches!(error, FenceError::Unavailable { .. }), "{code}: {error:?}");
+    }
+}
+
 macro_rules! checks {
     ($connect:ident, $begin:ident, $run:ident) => {
         use super::*;
@@ -97,6 +112,29 @@ macro_rules! checks {
                 assert_fails!(held.fence(&mut tx), FenceError::Unavailable { .. });
             })
             .await;
+        }
+
+        #[tokio::test]
+        async fn a_fence_that_exceeds_the_lock_timeout_can_be_retried() {
+            let Some(sandbox) = Sandbox::new().await else {
+                return;
+            };
+            sandbox.grant(7).await;
+            let held = sandbox.guard(KEY, 7);
+            let blocker = client(sandbox.schema.url()).await;
+            let lock = format!("begin; select from {}.fence for update", sandbox.schema.name());
+            blocker.batch_execute(&lock).await.unwrap();
+
+            let mut client = $connect(sandbox.schema.url()).await;
+            let mut tx = client.$begin().await.unwrap();
+            assert!($run(&mut tx, "set local lock_timeout = 1").await);
+            assert_fails!(held.fence(&mut tx), FenceError::Conflict { .. });
+            tx.rollback().await.unwrap();
+
+            blocker.batch_execute("commit").await.unwrap();
+            let mut tx = client.$begin().await.unwrap();
+            held.fence(&mut tx).await.unwrap();
+            tx.rollback().await.unwrap();
         }
 
         #[tokio::test]
