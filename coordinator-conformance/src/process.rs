@@ -3,7 +3,7 @@
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::spawn_blocking;
 
 use crate::report::{Stop, violation};
@@ -11,7 +11,11 @@ use crate::report::{Stop, violation};
 /// An async runtime that can be shut down while its clients are still alive. Shutdown drops all
 /// tasks and closes their connections without notifying the store.
 #[derive(Debug)]
-pub(crate) struct Process(Runtime);
+pub(crate) struct Process {
+    handle: Handle,
+    /// `None` once the shutdown has begun.
+    runtime: Option<Runtime>,
+}
 
 impl Process {
     pub(crate) fn start() -> Result<Self, Stop> {
@@ -19,7 +23,7 @@ impl Process {
             .worker_threads(1)
             .enable_all()
             .build()
-            .map(Self)
+            .map(|runtime| Self { handle: runtime.handle().clone(), runtime: Some(runtime) })
             .map_err(|error| violation("a second runtime", error))
     }
 
@@ -28,7 +32,7 @@ impl Process {
     pub(crate) async fn run<F: Future>(&self, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|context| {
-            let _inside = self.0.enter();
+            let _inside = self.handle.enter();
             future.as_mut().poll(context)
         })
         .await
@@ -39,14 +43,25 @@ impl Process {
     where
         F: Future<Output: Send> + Send + 'static,
     {
-        drop(self.0.spawn(future));
+        drop(self.handle.spawn(future));
     }
 
     /// Shuts down the runtime and waits for it to stop.
-    pub(crate) async fn end(self) -> Result<(), Stop> {
+    pub(crate) async fn end(mut self) -> Result<(), Stop> {
+        let runtime = self.runtime.take();
         // Dropping a runtime blocks on its threads, which an async task must not do.
-        spawn_blocking(move || drop(self.0))
+        spawn_blocking(move || drop(runtime))
             .await
             .map_err(|error| violation("the runtime to shut down", error))
+    }
+}
+
+impl Drop for Process {
+    /// A check that fails never reaches [`Self::end`]. Dropping the runtime here would panic, which
+    /// would hide that failure.
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
     }
 }

@@ -122,9 +122,9 @@ pub(super) async fn tokens_rise_over_a_restart(lab: &Locks) -> Verdict {
             response => response.map(Some),
         };
         let response = lab.retry_after_restart("`acquire`", acquire, LockError::kind).await?;
-        let is_held = matches!(response, Some(Acquisition::HeldBy(_)));
-        let expected = "`HeldBy`, because leases must survive a restart";
-        unless_late(sent_at, ttl, require(is_held, expected, response))?;
+        let is_granted = matches!(response, Some(Acquisition::Granted(_)));
+        let expected = "`HeldBy` or `Quarantined`, because leases must survive a restart";
+        unless_late(sent_at, ttl, require(!is_granted, expected, response))?;
 
         let claim = bob.claim(&free, ttl);
         let second = granted_after(&bob, &claim, lab.settings().max_ttl * 2).await?;

@@ -6,3 +6,5 @@ mod sabotage;
 #[cfg(test)]
 mod support;
 mod third_party;
+#[cfg(test)]
+mod verdicts;
