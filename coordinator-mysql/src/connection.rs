@@ -2,9 +2,8 @@
 //! `Aborted_clients`.
 
 use std::ops::{Deref, DerefMut};
-use std::pin::pin;
-use std::task::{Context, Waker};
 
+use coordinator_backend_kit::__private::poll_once;
 use sqlx::{Connection as _, MySqlConnection};
 
 /// A connection that sends `COM_QUIT` when it is dropped.
@@ -36,13 +35,8 @@ impl Drop for Connection {
     fn drop(&mut self) {
         // Closing would send the rest of an abandoned statement.
         if let Some(connection) = self.0.take().filter(|connection| !connection.should_flush()) {
-            send_now(connection.close());
+            // A spawned task might never run, because the program may be exiting.
+            poll_once(connection.close());
         }
     }
-}
-
-/// Runs a write for as long as it doesn't have to wait. A spawned task might never run, because the
-/// program may be exiting.
-pub(crate) fn send_now(write: impl Future) {
-    drop(pin!(write).poll(&mut Context::from_waker(Waker::noop())));
 }

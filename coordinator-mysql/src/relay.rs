@@ -15,7 +15,7 @@ use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::{Closer, InUse, TlsMode, TlsSettings};
+use coordinator_backend_kit::__private::{Closer, InUse, TlsMode, TlsSettings, poll_once};
 use coordinator_backend_kit::lenient_timeout;
 use sqlx::mysql::MySqlConnectOptions;
 use sqlx::{ConnectOptions as _, MySqlConnection};
@@ -24,7 +24,6 @@ use tokio::net::{TcpListener, TcpStream};
 
 use self::settings::Settings;
 use crate::config::MySqlConfig;
-use crate::connection::send_now;
 use crate::statement::STATEMENT_TIMEOUT;
 
 /// The most that fits in one TLS record.
@@ -49,7 +48,7 @@ struct Upstream {
 impl Drop for Upstream {
     fn drop(&mut self) {
         if *self.is_idle.get_mut() {
-            send_now(async {
+            poll_once(async {
                 self.stream.write_all(&COM_QUIT).await?;
                 self.stream.flush().await
             });
@@ -212,7 +211,23 @@ async fn send(
 
 #[cfg(test)]
 mod tests {
+    use tokio::task::coop::{consume_budget, has_budget_remaining};
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_task_that_has_used_up_its_budget_still_sends_com_quit() {
+        let (client, mut server) = tokio::io::duplex(CHUNK_BYTES);
+        let upstream = Upstream { stream: Box::new(client), is_idle: AtomicBool::new(true) };
+        while has_budget_remaining() {
+            consume_budget().await;
+        }
+        drop(upstream);
+
+        let mut received = Vec::new();
+        server.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, COM_QUIT);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_server_that_stops_reading_ends_the_relay() {
