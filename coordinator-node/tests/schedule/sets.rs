@@ -114,6 +114,27 @@ fn keep_removed(set: ScheduleSet) -> ScheduleSet {
 }
 
 #[tokio::test(start_paused = true)]
+async fn removing_a_listed_rows_schedule_loses_neither_its_runs_nor_its_pause() {
+    let tenants = Tenants::new([("active", MINUTELY), ("paused", MINUTELY)]);
+    tenants.start("a", |set| set).await;
+    tenants.fleet.until(70.0).await;
+    tenants.pause("paused").await;
+    tenants.fleet.until(90.0).await;
+    let operator = tenants.fleet.operator().await;
+    for name in ["reports/active", "reports/paused"] {
+        let schedule = operator.schedule(name);
+        assert!(schedule.is_listed().await.unwrap());
+        schedule.remove().await.unwrap();
+    }
+    tenants.fleet.until(190.0).await;
+    assert_eq!(tenants.minutes("active"), [1, 2, 3]);
+    assert_eq!(tenants.minutes("paused"), [1]);
+    assert_eq!(tenants.report("active").await.unwrap().runs.len(), 3);
+    assert!(tenants.report("paused").await.unwrap().paused);
+    assert_eq!(operator.schedules().await.unwrap().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn rows_are_added_changed_and_removed_without_repeating_a_run() {
     let tenants = Tenants::new([("a/b|c", MINUTELY), ("edited", "@yearly")]);
     let first = tenants.start("a", |set| set).await;
