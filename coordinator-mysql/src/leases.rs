@@ -65,13 +65,14 @@ impl Body for LeaseRecord {
         }
         // A holder that didn't release its lease may be frozen in a transaction.
         let is_suspect = old.body.holder(Moment::ZERO).is_some();
-        let has_short_ttl = old.counter.number > 0
-            && self.held_for(old.view.context.now).is_some_and(|ttl| ttl < SHORT_TTL);
+        let was_granted_before = old.counter.number > 0;
+        let has_short_ttl = self.held_for(old.view.context.now).is_some_and(|ttl| ttl < SHORT_TTL);
+        let needs_probe = is_suspect || (was_granted_before && has_short_ttl);
         Change {
             is_grant: true,
             is_renewal: false,
             claim: None,
-            probe: (is_suspect || has_short_ttl).then_some("counter"),
+            probe: needs_probe.then_some("counter"),
             counter: Some(CounterChange::Fence(self.token().get())),
         }
     }

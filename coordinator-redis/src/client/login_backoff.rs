@@ -50,10 +50,11 @@ impl LoginBackoffs {
             }
             return outcome;
         };
-        let outcome = match failure {
+        let outcome = if matches!(failure, Failure::Provider(_)) {
             // Keep the provider's own error type.
-            Failure::Provider(_) => outcome,
-            ref refusal => Err(refusal.error(host)),
+            outcome
+        } else {
+            Err(failure.error(host))
         };
         servers.entry(host.to_owned()).or_default().record(Some(failure));
         outcome
