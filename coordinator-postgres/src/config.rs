@@ -265,7 +265,7 @@ impl PostgresConfig {
     /// | `takeover` | `evidence`, `wait-out`, `immediate` |
     /// | `spill` | `overflow`, `always`, `never` |
     /// | `cursors` | `watermark`, `counter` |
-    /// | `migrate`, `fast_death`, `direct`, `trust_empty_store`, `quarantine_new_schema`, `evict_writers`, `cleanup` | `true`, `false` |
+    /// | `migrate`, `fast_death`, `direct`, `trust_empty_store`, `quarantine_new_schema`, `evict_writers`, `cleanup`, `tls_strict` | `true`, `false` |
     /// | `max_ttl`, `retention` | a duration, such as `90m`, `72h` or `7d` |
     /// | `max_ttl_seconds` | a whole number |
     /// | `connect_timeout` | a duration or a whole number of seconds, or 0 for no limit |
@@ -274,7 +274,8 @@ impl PostgresConfig {
     /// `leases` and `takeover=immediate` exist only for compatibility with earlier releases.
     ///
     /// # libpq compatibility
-    /// The only environment variables used are `PGUSER`, `PGPASSWORD` and `PGPASSFILE`. Unsupported
+    /// The environment variables `PGUSER`, `PGPASSWORD` and `PGPASSFILE` are supported. `PGSSLMODE`
+    /// and libpq's other security variables only apply with `tls_strict=true`. Unsupported
     /// parameters, such as `sslcrl` and `service`, are rejected. Every new connection rereads the
     /// password file and the `sslcert`, `sslkey` and `sslrootcert` files, so you can rotate them
     /// without a restart.

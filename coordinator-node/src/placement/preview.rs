@@ -28,7 +28,8 @@ impl Placement {
     /// omitted. A dense keyspace lists all its shards, because they all restart.
     ///
     /// The prediction assumes the default strategy and doesn't account for absent members' grace
-    /// periods. It fails for the same reasons as [`Self::apply`].
+    /// periods. It fails for the same reasons as [`Self::apply`]. It also can't predict the effect
+    /// of clearing controls that are unreadable.
     pub async fn preview(&self, change: Change) -> Result<BTreeMap<Keyspace, Vec<Move>>> {
         self.preview_with(change, &Sticky::new()).await
     }
