@@ -25,7 +25,7 @@ use crate::pool::Pool;
 use crate::store_error::{StoreError, milliseconds, unsigned};
 use cursor::LogIdentity;
 pub(super) use feed::LogFeed;
-use position::{LogPosition, LogTopics};
+use position::LogTopics;
 pub(super) use read_state::ReadState;
 use reads::ReadCache;
 
@@ -71,17 +71,23 @@ impl Log {
         topics: &[Topic],
         start: &Start,
     ) -> Result<ReadState, StoreError> {
-        let log_topics = LogTopics::new(topics);
-        let (position, identity, timestamp) = match start {
-            Start::Now => return self.head(topics).await,
-            Start::Oldest => (LogPosition::oldest(self.cursors, &log_topics), None, 0),
+        match start {
+            Start::Now => self.head(topics).await,
+            Start::Oldest => self.oldest(LogTopics::new(topics)).await,
             Start::After(cursor) => {
+                let log_topics = LogTopics::new(topics);
                 let parsed = cursor::read(cursor, self.cursors, &log_topics)
                     .map_err(StoreError::rejected)?;
-                (parsed.position, Some(parsed.identity), parsed.timestamp)
+                Ok(ReadState {
+                    log_topics,
+                    position: parsed.position,
+                    identity: parsed.identity,
+                    timestamp: parsed.timestamp,
+                    already_committed: None,
+                    known_floor: None,
+                })
             }
-        };
-        Ok(ReadState { log_topics, position, identity, timestamp, already_committed: None })
+        }
     }
 }
 

@@ -34,6 +34,7 @@ const MAX_RETENTION: Duration = Duration::from_hours(50 * 365 * 24);
 const MAX_ENTRIES: u64 = i64::MAX.unsigned_abs();
 
 static APPEND: Script = script!(Unchecked, "log_append");
+static START: Script = script!(Unchecked, "log_start");
 static END: Script = script!(Unchecked, "log_end");
 static READ: Script = script!(Unchecked, "log_read");
 
@@ -139,6 +140,17 @@ impl Log {
                 );
             });
         }
+    }
+
+    /// Returns the position before the oldest retained message.
+    pub(super) async fn start(&self, topic: &Topic) -> Result<LogPosition, StoreError> {
+        let reply = self.run(&START, topic, Vec::new(), 0).await?;
+        let parts = reply.list()?;
+        Ok(LogPosition {
+            identity: Some(part(parts, 0)?.text()?.into()),
+            id: EntryId::default(),
+            number: Some(part(parts, 1)?.number()?),
+        })
     }
 
     /// Returns the position after the last message.

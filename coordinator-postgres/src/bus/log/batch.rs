@@ -4,7 +4,7 @@ use coordinator_core::{Bytes, Frame, FrameKind, Instance, MemberId};
 use uuid::Uuid;
 
 use super::cursor::LogIdentity;
-use super::position::{LogTopics, Snapshot};
+use super::position::{LogPosition, LogTopics, Snapshot};
 use crate::query::{QueryError, Row};
 
 /// An ordered batch of rows, with the log state.
@@ -14,6 +14,9 @@ pub(super) struct LogBatch {
     pub(super) snapshot: Snapshot,
     /// The position up to which rows were deleted, if any of them hadn't been read yet.
     pub(super) floor: Option<Floor>,
+    /// In counter mode, the number up to which each topic's messages were deleted. Empty unless
+    /// there is a `floor`.
+    pub(super) deleted_up_to: Vec<i64>,
     /// Whether some rows are not deliverable yet.
     pub(super) has_pending_rows: bool,
     pub(super) rows: Vec<LogRow>,
@@ -25,7 +28,20 @@ pub(super) struct LogBatch {
 pub(super) struct Floor {
     pub(super) xid: u64,
     pub(super) id: i64,
-    pub(super) number: Option<i64>,
+}
+
+impl Floor {
+    /// Decodes the transaction ID in `column` and the row ID that follows it.
+    pub(super) fn of(row: &Row, column: usize) -> Result<Option<Self>, QueryError> {
+        let Some(xid) = row.try_get::<Option<&str>>(column)? else {
+            return Ok(None);
+        };
+        Ok(Some(Self { xid: parse_xid(xid), id: row.try_get(column + 1)? }))
+    }
+
+    pub(super) fn position(self) -> LogPosition {
+        LogPosition::Watermark { xid: self.xid, id: self.id }
+    }
 }
 
 /// A message read from the log.
@@ -49,7 +65,8 @@ impl LogBatch {
         let mut batch = Self {
             identity: LogIdentity::of(first.try_get(0)?),
             snapshot: Snapshot::parse(first.try_get(1)?),
-            floor: floor(first)?,
+            floor: Floor::of(first, 2)?,
+            deleted_up_to: Vec::new(),
             has_pending_rows: first.try_get(5)?,
             rows: Vec::with_capacity(rows.len()),
             bytes: 0,
@@ -62,13 +79,6 @@ impl LogBatch {
         }
         Ok(Some(batch))
     }
-}
-
-fn floor(row: &Row) -> Result<Option<Floor>, QueryError> {
-    let Some(xid) = row.try_get::<Option<&str>>(2)? else {
-        return Ok(None);
-    };
-    Ok(Some(Floor { xid: parse_xid(xid), id: row.try_get(3)?, number: row.try_get(4)? }))
 }
 
 fn log_row(row: &Row, log_topics: &LogTopics) -> Result<Option<LogRow>, QueryError> {

@@ -16,7 +16,6 @@ use tokio::time::sleep_until;
 
 use super::Log;
 use super::batch::{Floor, LogBatch, LogRow};
-use super::cursor::LogIdentity;
 use super::position::LogPosition;
 use super::read_state::ReadState;
 use super::reads::PendingRead;
@@ -38,7 +37,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(in crate::bus) struct LogFeed {
     log: Arc<Log>,
     state: ReadState,
-    reported_floor: Option<Floor>,
     repeats: Repeats,
     ready: VecDeque<FeedEvent>,
     next: NextStep,
@@ -55,10 +53,7 @@ enum NextStep {
     Poll,
     Batch(PendingRead),
     /// Find where to resume in a new log (U15).
-    Rewind {
-        identity: LogIdentity,
-        task: JoinHandle<Result<LogPosition, StoreError>>,
-    },
+    Rewind(JoinHandle<Result<ReadState, StoreError>>),
 }
 
 impl LogFeed {
@@ -69,7 +64,6 @@ impl LogFeed {
             notifications: Self::subscribe(&live.connections, &topics),
             log,
             state,
-            reported_floor: None,
             repeats: Repeats::default(),
             ready: VecDeque::new(),
             next: NextStep::Poll,
@@ -120,14 +114,12 @@ impl LogFeed {
                     Err(error) => self.failed(&error),
                 }
             }
-            NextStep::Rewind { identity, task } => {
-                let identity = *identity;
-                let position = task.await;
+            NextStep::Rewind(task) => {
+                let rewound = task.await;
                 self.next = NextStep::Poll;
-                match position.map_err(StoreError::unavailable).flatten() {
-                    Ok(position) => {
-                        self.state.identity = Some(identity);
-                        self.state.position = position;
+                match rewound.map_err(StoreError::unavailable).flatten() {
+                    Ok(rewound) => {
+                        self.state = ReadState { timestamp: self.state.timestamp, ..rewound };
                         self.schedule.poll_now();
                     }
                     Err(error) => self.failed(&error),
@@ -142,13 +134,22 @@ impl LogFeed {
     }
 
     fn process_batch(&mut self, batch: &LogBatch, is_shared: bool) {
-        let expected_identity = *self.state.identity.get_or_insert(batch.identity);
-        if expected_identity != batch.identity {
-            return self.rewind(batch.identity);
+        if self.state.identity != batch.identity {
+            return self.rewind();
         }
-        self.report_floor(batch.floor);
+        if let Some(floor) = batch.floor {
+            self.report_floor(floor);
+        }
         for row in &batch.rows {
+            // Numbers are consecutive, so any unread ones before this row were deleted.
+            if let Some(number) = row.number {
+                self.report_missing(row.topic_index, number - 1);
+            }
             self.process_row(row);
+        }
+        // These were looked up after the rows were read, so they may include some of those rows.
+        for (topic_index, up_to) in batch.deleted_up_to.iter().enumerate() {
+            self.report_missing(topic_index, *up_to);
         }
 
         let pending = match self.state.position {
@@ -190,39 +191,40 @@ impl LogFeed {
         self.ready.push_back(FeedEvent::Frame { frame, cursor });
     }
 
-    /// Reports a gap if rows were deleted before they were read (U14).
-    fn report_floor(&mut self, floor: Option<Floor>) {
-        let Some(floor) = floor.filter(|floor| self.reported_floor < Some(*floor)) else {
+    /// In counter mode, reports a topic's unread messages up to and including `up_to` as deleted,
+    /// and moves past them (U14).
+    fn report_missing(&mut self, topic_index: usize, up_to: i64) {
+        let LogPosition::Numbers(numbers) = &mut self.state.position else {
             return;
         };
-        self.reported_floor = Some(floor);
+        let last_read = numbers[topic_index];
+        if up_to <= last_read {
+            return;
+        }
+        let from = LogPosition::Numbers(numbers.clone());
+        numbers[topic_index] = up_to;
+
+        let mut gap = Gap::new(GapCause::Retention);
+        gap.topic = self.state.log_topics.topics.values().nth(topic_index).cloned();
+        gap.missing = Some(up_to.abs_diff(last_read));
+        gap.range = Some((self.state.cursor(&from), self.state.cursor(&self.state.position)));
+        self.ready.push_back(FeedEvent::Gap(gap));
+    }
+
+    /// In watermark mode, reports a gap if rows were deleted before they were read (U14).
+    fn report_floor(&mut self, floor: Floor) {
+        let is_watermark = matches!(self.state.position, LogPosition::Watermark { .. });
+        if !is_watermark || self.state.known_floor == Some(floor) {
+            return;
+        }
+        self.state.known_floor = Some(floor);
         if self.state.skips(floor.xid) {
             return;
         }
 
         let mut gap = Gap::new(GapCause::Retention);
-        let mut up_to = self.state.position.clone();
-        match &mut up_to {
-            LogPosition::Watermark { xid, id } => {
-                // Position 0 means the oldest available message, so nothing was missed.
-                if *xid == 0 {
-                    return;
-                }
-                *xid = floor.xid;
-                *id = floor.id;
-            }
-            LogPosition::Numbers(numbers) => {
-                if let ([last_read], Some(number)) = (numbers.as_mut_slice(), floor.number) {
-                    if *last_read == 0 {
-                        return;
-                    }
-                    gap.missing = Some((number - *last_read).unsigned_abs());
-                    *last_read = number;
-                }
-            }
-        }
         let from = self.state.cursor(&self.state.position);
-        gap.range = Some((from, self.state.cursor(&up_to)));
+        gap.range = Some((from, self.state.cursor(&floor.position())));
         let topics = &self.state.log_topics.topics;
         if topics.len() == 1 {
             gap.topic = topics.values().next().cloned();
@@ -233,15 +235,13 @@ impl LogFeed {
     /// Switches to a new log (U15). The new log may be missing some of the old log's messages and
     /// contain others that were already delivered, so this rereads the last minute and skips
     /// duplicates.
-    fn rewind(&mut self, identity: LogIdentity) {
+    fn rewind(&mut self) {
         self.ready.push_back(FeedEvent::Gap(Gap::new(GapCause::LogReset)));
-        self.state.already_committed = None;
-        self.reported_floor = None;
         let log = self.log.clone();
         let log_topics = self.state.log_topics.clone();
         let since = self.state.timestamp.saturating_sub(REWIND_MS);
-        let task = self.log.runtime.spawn(async move { log.rewind(&log_topics, since).await });
-        self.next = NextStep::Rewind { identity, task };
+        let task = self.log.runtime.spawn(async move { log.rewind(log_topics, since).await });
+        self.next = NextStep::Rewind(task);
     }
 }
 

@@ -7,7 +7,6 @@ use coordinator_core::Topic;
 use uuid::Uuid;
 
 use crate::bus::publisher::topic_id;
-use crate::config::Cursors;
 
 /// A subscription's topics, ordered by ID.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,15 +46,6 @@ pub(super) enum LogPosition {
     Watermark { xid: u64, id: i64 },
     /// The number of the last message read from each topic, in topic order (U12).
     Numbers(Vec<i64>),
-}
-
-impl LogPosition {
-    pub(super) fn oldest(cursors: Cursors, log_topics: &LogTopics) -> Self {
-        match cursors {
-            Cursors::Watermark => Self::Watermark { xid: 0, id: 0 },
-            Cursors::Counter => Self::Numbers(vec![0; log_topics.topics.len()]),
-        }
-    }
 }
 
 /// A `pg_snapshot`, whose text form is `xmin:xmax:xip_list`.

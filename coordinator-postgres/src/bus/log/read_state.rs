@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use coordinator_core::{Cursor, Topic};
 
+use super::batch::Floor;
 use super::cursor::{self, LogIdentity};
 use super::position::{LogPosition, LogTopics, Snapshot};
 
@@ -11,12 +12,15 @@ use super::position::{LogPosition, LogTopics, Snapshot};
 pub(in crate::bus) struct ReadState {
     pub(super) log_topics: Arc<LogTopics>,
     pub(super) position: LogPosition,
-    /// The log that `position` refers to, or `None` to accept any log.
-    pub(super) identity: Option<LogIdentity>,
+    /// The log that `position` refers to.
+    pub(super) identity: LogIdentity,
     /// The server timestamp of the last row read, in milliseconds.
     pub(super) timestamp: i64,
     /// Transactions that committed before the subscription started. Their messages are skipped.
     pub(super) already_committed: Option<Snapshot>,
+    /// In watermark mode, a floor that needs no gap because it was already reported or predates the
+    /// subscription. `position` can't move there, since messages may remain below the floor.
+    pub(super) known_floor: Option<Floor>,
 }
 
 impl ReadState {
@@ -35,9 +39,10 @@ impl ReadState {
                 xid: already_committed.xmin().saturating_sub(1),
                 id: i64::MAX,
             },
-            identity: Some(identity),
+            identity,
             timestamp,
             already_committed: Some(already_committed),
+            known_floor: None,
         }
     }
 
@@ -47,7 +52,6 @@ impl ReadState {
     }
 
     pub(super) fn cursor(&self, position: &LogPosition) -> Cursor {
-        let identity = self.identity.unwrap_or(LogIdentity(0));
-        cursor::write(identity, self.timestamp, position, &self.log_topics)
+        cursor::write(self.identity, self.timestamp, position, &self.log_topics)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::Log;
-use super::batch::LogBatch;
+use super::batch::{Floor, LogBatch};
 use super::cursor::LogIdentity;
 use super::position::{LogPosition, LogTopics};
 use super::read_state::ReadState;
@@ -22,7 +22,9 @@ const MAX_RECENT_BYTES: usize = 8 * 1024 * 1024;
 struct ReadKey {
     topics: Arc<LogTopics>,
     position: LogPosition,
-    identity: Option<LogIdentity>,
+    identity: LogIdentity,
+    /// Keeps a subscriber from getting a batch that was read before a deletion that it knows about.
+    unpassed_floor: Option<Floor>,
 }
 
 pub(super) type ReadResult = Result<Arc<LogBatch>, Arc<StoreError>>;
@@ -63,6 +65,7 @@ impl Log {
             topics: state.log_topics.clone(),
             position: state.position.clone(),
             identity: state.identity,
+            unpassed_floor: state.known_floor.filter(|floor| floor.position() > state.position),
         };
         let mut cache = self.reads.lock();
         if let Some(response) = cache.find(&key) {
@@ -101,7 +104,7 @@ impl ReadCache {
         let Ok(batch) = response else { return };
         // A subscriber must not be served from a log that is known to have been replaced (U15).
         self.recent.retain(|(_, cached)| cached.identity == batch.identity);
-        let is_expected_log = key.identity.is_none_or(|identity| identity == batch.identity);
+        let is_expected_log = key.identity == batch.identity;
         if !batch.rows.is_empty() && is_expected_log {
             self.recent.push_back((key, batch.clone()));
         }

@@ -1,9 +1,11 @@
 //! Log queries, which run on the pool.
 
+use std::sync::Arc;
+
 use coordinator_core::Topic;
 
 use super::Log;
-use super::batch::LogBatch;
+use super::batch::{Floor, LogBatch};
 use super::cursor::LogIdentity;
 use super::position::{LogPosition, LogTopics};
 use super::read_state::ReadState;
@@ -24,6 +26,21 @@ const READ_NUMBERS: &str = "{schema}.log_read_numbers($1::text[]::uuid[], $2, $3
 const HEAD: &str = "select identity, snapshot, numbers, {schema}.wall() \
     from {schema}.log_here($1::text[]::uuid[], $2)";
 const REWIND: &str = "select xid, id, numbers from {schema}.log_rewind($1::text[]::uuid[], $2)";
+/// Returns the log's identity and the topics' highest floor, if any.
+const FLOOR: &str = "select {schema}.log_identity(), highest.xid::text, highest.id
+    from (select) as here left join (
+        select xid, id from {schema}.log_floor where topic = any ($1::text[]::uuid[])
+        order by xid desc, id desc limit 1
+    ) as highest on true";
+/// This looks at the remaining rows, because a cleanup in watermark mode can leave some below the
+/// floor's number.
+const SKIP_DELETED: &str = "select coalesce(
+        (select min(log.number) - 1 from {schema}.log
+            where log.topic = one.topic and log.number > one.last_read),
+        (select counter.last from {schema}.log_counter as counter where counter.topic = one.topic),
+        0)
+    from unnest($1::text[]::uuid[], $2::bigint[]) with ordinality as one (topic, last_read, place)
+    order by one.place";
 const NUMBER: &str = "select {schema}.log_number($1::text[]::uuid[])";
 const BLOCKER: &str = "select {schema}.log_blocker()";
 
@@ -51,7 +68,47 @@ impl Log {
         };
         let statement = format!("select {COLUMNS} from {function}");
         let rows = self.pool.rows(&statement, params).await?;
-        LogBatch::of(&rows, log_topics)?.ok_or_else(no_rows)
+        let mut batch = LogBatch::of(&rows, log_topics)?.ok_or_else(no_rows)?;
+        // The floor shows that messages were lost, but not from which topics.
+        if let LogPosition::Numbers(last_read) = position
+            && batch.floor.is_some()
+        {
+            batch.deleted_up_to = self.skip_deleted(log_topics, last_read.clone()).await?;
+        }
+        Ok(batch)
+    }
+
+    /// Advances each topic's number past the deleted messages that directly follow it.
+    async fn skip_deleted(
+        &self,
+        log_topics: &LogTopics,
+        last_read: Vec<i64>,
+    ) -> Result<Vec<i64>, StoreError> {
+        let rows = self.pool.rows(SKIP_DELETED, &[&log_topics.ids(), &last_read]).await?;
+        rows.iter().map(|row| Ok(row.try_get(0)?)).collect()
+    }
+
+    /// Returns a state positioned before all retained messages, which only reports later deletions
+    /// (U14).
+    pub(super) async fn oldest(&self, log_topics: Arc<LogTopics>) -> Result<ReadState, StoreError> {
+        let row = self.row(FLOOR, &[&log_topics.ids()]).await?;
+        let mut state = ReadState {
+            log_topics,
+            position: LogPosition::Watermark { xid: 0, id: 0 },
+            identity: LogIdentity::of(row.try_get(0)?),
+            timestamp: 0,
+            already_committed: None,
+            known_floor: None,
+        };
+        match self.cursors {
+            Cursors::Watermark => state.known_floor = Floor::of(&row, 1)?,
+            Cursors::Counter => {
+                let nothing_read = vec![0; state.log_topics.topics.len()];
+                let numbers = self.skip_deleted(&state.log_topics, nothing_read).await?;
+                state.position = LogPosition::Numbers(numbers);
+            }
+        }
+        Ok(state)
     }
 
     /// Returns a state positioned after all committed messages.
@@ -69,20 +126,22 @@ impl Log {
         Ok(state)
     }
 
-    /// Returns the position just before the first row stored at or after `since` (U15).
+    /// Returns a state positioned just before the first row stored at or after `since` (U15).
     pub(super) async fn rewind(
         &self,
-        log_topics: &LogTopics,
+        log_topics: Arc<LogTopics>,
         since: i64,
-    ) -> Result<LogPosition, StoreError> {
-        let row = self.row(REWIND, &[&log_topics.ids(), &since]).await?;
-        Ok(match self.cursors {
+    ) -> Result<ReadState, StoreError> {
+        let mut state = self.oldest(log_topics).await?;
+        let row = self.row(REWIND, &[&state.log_topics.ids(), &since]).await?;
+        state.position = match self.cursors {
             Cursors::Watermark => LogPosition::Watermark {
                 xid: row.try_get::<&str>(0)?.parse().unwrap_or(0),
                 id: row.try_get(1)?,
             },
             Cursors::Counter => numbers(&row)?,
-        })
+        };
+        Ok(state)
     }
 
     /// Describes the transaction that is holding back the watermark (U16).

@@ -238,7 +238,7 @@ async fn start_positions(
 ) -> Result<Vec<LogPosition>, StoreError> {
     match start {
         Start::Now => try_join_all(topics.iter().map(|topic| log.end(topic))).await,
-        Start::Oldest => Ok(vec![LogPosition::default(); topics.len()]),
+        Start::Oldest => try_join_all(topics.iter().map(|topic| log.start(topic))).await,
         Start::After(cursor) => {
             position::read_cursor(cursor, topics.len()).map_err(StoreError::rejected)
         }

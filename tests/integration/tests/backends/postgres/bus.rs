@@ -4,6 +4,7 @@ mod channels;
 mod commits;
 mod disconnects;
 mod from_sql;
+mod gaps;
 mod kit;
 mod load;
 mod mixed;

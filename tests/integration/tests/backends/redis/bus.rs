@@ -105,6 +105,32 @@ async fn trimmed_messages_are_counted() {
     }
 }
 
+/// U14: `Start::Oldest` starts when it subscribes, not when the feed is first polled.
+#[tokio::test]
+async fn start_oldest_only_counts_deletions_after_it_subscribed() {
+    for client in CLIENTS {
+        let Some(space) = fresh_space() else { return };
+        let bus = durable_bus_with(client, &space, 1_000).await;
+        let mut connection = RedisConnection::to(space.url()).expect("a connection");
+        let stream = format!("{{{}:news}}:log:", space.name());
+        let mut trim = || connection.ask(&["XTRIM", &stream, "MAXLEN", "0"]).expect("a reply");
+        bus.publish(&[frame(1), frame(2)]).await.expect("published");
+        trim();
+        let mut feed = bus.subscribe(&[TOPIC], Start::Oldest).await.expect("a feed");
+        // This message is too large to be delivered from its notice.
+        let mut large = frame(3);
+        large.payload = vec![0; 100_000].into();
+        bus.publish(&[large]).await.expect("published");
+        trim();
+        bus.publish(&[frame(4)]).await.expect("published");
+        let FeedEvent::Gap(gap) = next(&mut feed).await else {
+            panic!("expected a gap first");
+        };
+        assert_eq!((gap.cause, gap.missing), (GapCause::Retention, Some(1)));
+        assert_eq!(next_frame(&mut feed).await.0, 4);
+    }
+}
+
 /// U15: a lost log is reported as replaced, both to live subscribers and to those that resume from a cursor.
 #[tokio::test]
 async fn a_lost_log_is_reported() {
