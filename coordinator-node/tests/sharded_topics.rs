@@ -222,6 +222,28 @@ async fn stalled_and_late_shards_catch_up_from_the_log_and_then_share_again() {
 
 /// U24.
 #[tokio::test(start_paused = true)]
+async fn a_shard_that_stalls_on_the_first_message_receives_a_retention_gap() {
+    let log = Arc::new(Log::default());
+    let member = Member::start(Some(&log), 2).await;
+    let stalled_shard = member.shards.iter().position(|shard| shard.owns("0")).unwrap();
+    let fast_shard = 1 - stalled_shard;
+    let mut stalled = member.subscribe(stalled_shard, Start::Oldest).await;
+    let mut fast = member.subscribe(fast_shard, Start::Oldest).await;
+    member.publish(0..20_000).await;
+    member.expect(fast_shard, &mut fast, 0..20_000).await;
+    log.floor.store(19_900, Ordering::Relaxed);
+
+    member.expect(stalled_shard, &mut stalled, 0..1).await;
+    let event = next(&mut stalled).await;
+    assert!(
+        matches!(&event, ShardEvent::Gap(gap) if gap.cause == GapCause::Retention),
+        "{event:?}"
+    );
+    member.expect(stalled_shard, &mut stalled, 19_900..20_000).await;
+}
+
+/// U24.
+#[tokio::test(start_paused = true)]
 async fn only_shards_behind_the_retention_floor_receive_its_gap() {
     let log = Arc::new(Log::default());
     let member = Member::start(Some(&log), 3).await;

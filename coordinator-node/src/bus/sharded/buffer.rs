@@ -106,10 +106,9 @@ impl Buffer {
         self.entries.push_back(entry);
     }
 
-    pub(super) fn evict(&mut self) {
-        let Some(entry) = self.entries.pop_front() else {
-            return;
-        };
+    /// Removes and returns the oldest event.
+    pub(super) fn evict(&mut self) -> Option<Event> {
+        let entry = self.entries.pop_front()?;
         self.by_shard.remove(&(entry.shard, self.first));
         self.bytes -= entry.event.bytes();
         self.first += 1;
@@ -121,6 +120,7 @@ impl Buffer {
                 self.by_position.remove(&self.origin);
             }
         }
+        Some(entry.event)
     }
 
     /// Returns the number of the entry that follows `position`, if every event since is here.

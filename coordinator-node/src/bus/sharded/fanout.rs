@@ -5,7 +5,7 @@
 //! cursor. Otherwise it gets a new lane, which closes on reaching a cursor that another lane has.
 //! Lanes open one at a time, because each is likely to pass the cursors of other waiting shards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,6 +61,8 @@ struct Reader {
     place: Place,
     /// A gap to report before anything else.
     pending_gap: Option<Gap>,
+    /// Events from an earlier lane, to deliver before those of the current one.
+    carried_events: VecDeque<Event>,
     /// The last position that the application was given.
     reported: Position,
     progress_due: bool,
@@ -112,6 +114,7 @@ impl Fanout {
         let reader = Reader {
             place: Place::Detached(Position(start.clone())),
             pending_gap: None,
+            carried_events: VecDeque::new(),
             reported: Position(start),
             progress_due: false,
             has_left_a_lane: false,
@@ -175,7 +178,7 @@ impl Fanout {
             if let Some(gap) = reader.pending_gap.take() {
                 return Next::Event(Event::Gap(Box::new(gap)));
             }
-            if let Some(event) = lane.take(id) {
+            if let Some(event) = reader.carried_events.pop_front().or_else(|| lane.take(id)) {
                 if let Some(cursor) = event.cursor() {
                     reader.reported = Position::after(cursor);
                 }
@@ -306,7 +309,6 @@ impl Fanout {
             }
 
             let behind = lane.behind();
-            let origin = lane.buffer.origin.clone();
             if lane.is_lossy {
                 for id in &behind {
                     self.readers.entry(*id).and_modify(|reader| {
@@ -323,13 +325,36 @@ impl Fanout {
                     return Room::BlockedBy(behind);
                 }
             }
-            lane.buffer.evict();
-            if !lane.is_lossy {
-                for reader in behind {
-                    self.detach(reader, id, origin.clone());
-                }
-            }
+            self.evict(id, behind);
             self.trim(0, 0);
+        }
+    }
+
+    /// Evicts a lane's oldest event. Unless the lane is lossy, the readers that still need it leave.
+    fn evict(&mut self, lane_id: LaneId, behind: Vec<ReaderId>) {
+        let Some(lane) = self.lanes.get_mut(&lane_id) else {
+            return;
+        };
+        let mut resume_at = lane.buffer.origin.clone();
+        let Some(evicted) = lane.buffer.evict() else {
+            return;
+        };
+        if lane.is_lossy {
+            return;
+        }
+
+        // Subscribing from `Oldest` again would hide any deletions in the meantime (U14), so the
+        // readers take the event with them and resume after it.
+        if resume_at.0 == Start::Oldest {
+            resume_at = lane.buffer.origin.clone();
+            for id in &behind {
+                self.readers
+                    .entry(*id)
+                    .and_modify(|reader| reader.carried_events.push_back(evicted.clone()));
+            }
+        }
+        for id in behind {
+            self.detach(id, lane_id, resume_at.clone());
         }
     }
 
