@@ -159,7 +159,7 @@ impl PostgresBus {
                 connections: self.connections.clone(),
             },
         };
-        let state = self.log.start_state(topics, start).await?;
+        let state = self.log.start_state(&self.connections, topics, start).await?;
         Ok(Box::new(LogFeed::new(self.log.clone(), state, live)))
     }
 

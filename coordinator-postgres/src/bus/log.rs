@@ -68,12 +68,13 @@ impl Log {
     /// Returns a subscription's initial state.
     pub(super) async fn start_state(
         &self,
+        connections: &Connections,
         topics: &[Topic],
         start: &Start,
     ) -> Result<ReadState, StoreError> {
         match start {
             Start::Now => self.head(topics).await,
-            Start::Oldest => self.oldest(LogTopics::new(topics)).await,
+            Start::Oldest => self.oldest(connections, LogTopics::new(topics)).await,
             Start::After(cursor) => {
                 let log_topics = LogTopics::new(topics);
                 let parsed = cursor::read(cursor, self.cursors, &log_topics)

@@ -67,7 +67,7 @@ impl LogBatch {
             snapshot: Snapshot::parse(first.try_get(1)?),
             floor: Floor::of(first, 2)?,
             deleted_up_to: Vec::new(),
-            has_pending_rows: first.try_get(5)?,
+            has_pending_rows: first.try_get(4)?,
             rows: Vec::with_capacity(rows.len()),
             bytes: 0,
         };
@@ -82,30 +82,30 @@ impl LogBatch {
 }
 
 fn log_row(row: &Row, log_topics: &LogTopics) -> Result<Option<LogRow>, QueryError> {
-    let Some(xid) = row.try_get::<Option<&str>>(7)? else {
+    let Some(xid) = row.try_get::<Option<&str>>(6)? else {
         return Ok(None);
     };
-    let id = Uuid::from_bytes(uuid_bytes(row.try_get(6)?));
+    let id = Uuid::from_bytes(uuid_bytes(row.try_get(5)?));
     let (Some(index), Some(topic)) = (log_topics.index(id), log_topics.topics.get(&id)) else {
         return Ok(None);
     };
-    let origin = String::from_utf8_lossy(row.try_get(11)?);
-    let instance = Instance::from_bytes(uuid_bytes(row.try_get(12)?));
-    let payload: Vec<u8> = row.try_get(17)?;
+    let origin = String::from_utf8_lossy(row.try_get(10)?);
+    let instance = Instance::from_bytes(uuid_bytes(row.try_get(11)?));
+    let payload: Vec<u8> = row.try_get(16)?;
     let mut frame =
         Frame::new(topic.clone(), MemberId::new(origin), instance, Bytes::from(payload));
-    frame.stream = row.try_get::<i64>(13)?.unsigned_abs();
-    frame.sequence = row.try_get::<i64>(14)?.unsigned_abs();
-    frame.age = std::time::Duration::from_micros(row.try_get::<i64>(15)?.unsigned_abs());
-    if row.try_get(16)? {
+    frame.stream = row.try_get::<i64>(12)?.unsigned_abs();
+    frame.sequence = row.try_get::<i64>(13)?.unsigned_abs();
+    frame.age = std::time::Duration::from_micros(row.try_get::<i64>(14)?.unsigned_abs());
+    if row.try_get(15)? {
         frame.kind = FrameKind::Beacon;
     }
     Ok(Some(LogRow {
         topic_index: index,
         xid: parse_xid(xid),
-        id: row.try_get(8)?,
-        number: row.try_get(9)?,
-        timestamp: row.try_get(10)?,
+        id: row.try_get(7)?,
+        number: row.try_get(8)?,
+        timestamp: row.try_get(9)?,
         frame,
     }))
 }

@@ -211,16 +211,14 @@ impl LogFeed {
         self.ready.push_back(FeedEvent::Gap(gap));
     }
 
-    /// In watermark mode, reports a gap if rows were deleted before they were read (U14).
+    /// In watermark mode, reports a gap if rows were deleted before they were read (U14). That
+    /// includes a floor at a row that this feed would skip, because it may need a row below that one.
     fn report_floor(&mut self, floor: Floor) {
         let is_watermark = matches!(self.state.position, LogPosition::Watermark { .. });
         if !is_watermark || self.state.known_floor == Some(floor) {
             return;
         }
         self.state.known_floor = Some(floor);
-        if self.state.skips(floor.xid) {
-            return;
-        }
 
         let mut gap = Gap::new(GapCause::Retention);
         let from = self.state.cursor(&self.state.position);
@@ -238,9 +236,13 @@ impl LogFeed {
     fn rewind(&mut self) {
         self.ready.push_back(FeedEvent::Gap(Gap::new(GapCause::LogReset)));
         let log = self.log.clone();
+        let connections = self.live.connections.clone();
         let log_topics = self.state.log_topics.clone();
         let since = self.state.timestamp.saturating_sub(REWIND_MS);
-        let task = self.log.runtime.spawn(async move { log.rewind(log_topics, since).await });
+        let task = self
+            .log
+            .runtime
+            .spawn(async move { log.rewind(&connections, log_topics, since).await });
         self.next = NextStep::Rewind(task);
     }
 }

@@ -1,4 +1,4 @@
-//! Log queries, which run on the pool.
+//! Log queries, most of which run on the pool.
 
 use std::sync::Arc;
 
@@ -10,14 +10,15 @@ use super::cursor::LogIdentity;
 use super::position::{LogPosition, LogTopics};
 use super::read_state::ReadState;
 use crate::config::Cursors;
-use crate::query::{PortableParam, QueryError, Row};
+use crate::connections::Connections;
+use crate::query::{PortableParam, QueryError, ReadColumn as _, Row};
 use crate::store_error::StoreError;
 
 /// The maximum number of rows and bytes per read. The byte limit is approximate.
 pub(super) const MAX_ROWS: i32 = 1_000;
 pub(super) const MAX_BYTES: i64 = 1024 * 1024;
 
-const COLUMNS: &str = "identity, snapshot, floor_xid, floor_id, floor_number, waiting, \
+const COLUMNS: &str = "identity, snapshot, floor_xid, floor_id, waiting, \
     pg_catalog.uuid_send(topic), xid, id, number, at, origin, pg_catalog.uuid_send(instance), \
     stream, sequence, age, beacon, payload";
 
@@ -32,8 +33,8 @@ const FLOOR: &str = "select {schema}.log_identity(), highest.xid::text, highest.
         select xid, id from {schema}.log_floor where topic = any ($1::text[]::uuid[])
         order by xid desc, id desc limit 1
     ) as highest on true";
-/// This looks at the remaining rows, because a cleanup in watermark mode can leave some below the
-/// floor's number.
+/// Advances each topic's number past the deleted messages that directly follow it. This looks at the
+/// remaining rows, because a cleanup in watermark mode can leave some below the floor's number.
 const SKIP_DELETED: &str = "select coalesce(
         (select min(log.number) - 1 from {schema}.log
             where log.topic = one.topic and log.number > one.last_read),
@@ -73,25 +74,23 @@ impl Log {
         if let LogPosition::Numbers(last_read) = position
             && batch.floor.is_some()
         {
-            batch.deleted_up_to = self.skip_deleted(log_topics, last_read.clone()).await?;
+            let rows = self.pool.rows(SKIP_DELETED, &[&ids, last_read]).await?;
+            batch.deleted_up_to =
+                rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
         }
         Ok(batch)
     }
 
-    /// Advances each topic's number past the deleted messages that directly follow it.
-    async fn skip_deleted(
-        &self,
-        log_topics: &LogTopics,
-        last_read: Vec<i64>,
-    ) -> Result<Vec<i64>, StoreError> {
-        let rows = self.pool.rows(SKIP_DELETED, &[&log_topics.ids(), &last_read]).await?;
-        rows.iter().map(|row| Ok(row.try_get(0)?)).collect()
-    }
-
     /// Returns a state positioned before all retained messages, which only reports later deletions
-    /// (U14).
-    pub(super) async fn oldest(&self, log_topics: Arc<LogTopics>) -> Result<ReadState, StoreError> {
-        let row = self.row(FLOOR, &[&log_topics.ids()]).await?;
+    /// (U14). This uses the control session, because the subscriber may be holding the last connection
+    /// of the application's pool.
+    pub(super) async fn oldest(
+        &self,
+        connections: &Connections,
+        log_topics: Arc<LogTopics>,
+    ) -> Result<ReadState, StoreError> {
+        let ids = log_topics.ids();
+        let row = Row::TokioPostgres(connections.call_row(FLOOR, &[&ids]).await?);
         let mut state = ReadState {
             log_topics,
             position: LogPosition::Watermark { xid: 0, id: 0 },
@@ -103,8 +102,9 @@ impl Log {
         match self.cursors {
             Cursors::Watermark => state.known_floor = Floor::of(&row, 1)?,
             Cursors::Counter => {
-                let nothing_read = vec![0; state.log_topics.topics.len()];
-                let numbers = self.skip_deleted(&state.log_topics, nothing_read).await?;
+                let nothing_read = vec![0_i64; ids.len()];
+                let rows = connections.call(SKIP_DELETED, &[&ids, &nothing_read]).await?;
+                let numbers = rows.iter().map(|row| row.read(0)).collect::<Result<_, _>>()?;
                 state.position = LogPosition::Numbers(numbers);
             }
         }
@@ -129,10 +129,11 @@ impl Log {
     /// Returns a state positioned just before the first row stored at or after `since` (U15).
     pub(super) async fn rewind(
         &self,
+        connections: &Connections,
         log_topics: Arc<LogTopics>,
         since: i64,
     ) -> Result<ReadState, StoreError> {
-        let mut state = self.oldest(log_topics).await?;
+        let mut state = self.oldest(connections, log_topics).await?;
         let row = self.row(REWIND, &[&state.log_topics.ids(), &since]).await?;
         state.position = match self.cursors {
             Cursors::Watermark => LogPosition::Watermark {

@@ -1,4 +1,4 @@
-//! Which deletions a durable subscriber is told about (U14).
+//! Which deletions cause a gap for a durable subscriber (U14).
 //!
 //! A feed only reads the log while it is polled, so a test can delete messages ahead of it.
 
@@ -193,6 +193,21 @@ async fn a_later_loss_from_an_older_transaction_is_reported() {
     log.delete("late").await;
     log.publish(NEWS, "kept").await;
     assert_eq!(retention_gap(&mut feed).await.missing, Some(1));
+    assert_eq!(text(&feed.frame().await), "kept");
+}
+
+/// The floor ends up at a message from before the subscription.
+#[tokio::test]
+async fn start_now_reports_a_loss_from_a_transaction_that_was_already_open() {
+    let Some(mut log) = Log::start(Cursors::Watermark).await else { return };
+    log.execute("begin; select pg_current_xact_id()").await;
+    log.publish(NEWS, "before").await;
+    let mut feed = log.subscribe(&[NEWS], Start::Now).await;
+    log.execute("select {schema}.publish('default', 'news', 'after'); commit").await;
+    log.delete("after").await;
+    log.delete("before").await;
+    log.publish(NEWS, "kept").await;
+    retention_gap(&mut feed).await;
     assert_eq!(text(&feed.frame().await), "kept");
 }
 

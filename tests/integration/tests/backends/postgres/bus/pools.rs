@@ -10,7 +10,7 @@ use sqlx::postgres::PgPoolOptions;
 use tokio::time::{self, Instant, sleep};
 use tokio_postgres::Client;
 
-use super::kit::{Kit, Publisher, subscribe};
+use super::kit::{Kit, MODES, Publisher, subscribe};
 use crate::postgres::waits::{LONG, until_rows};
 
 /// Returns the server PIDs of the built-in pool's connections.
@@ -50,6 +50,25 @@ async fn an_application_pool_replaces_the_built_in_one() {
         assert_eq!(feed.frame().await.payload, sent.payload);
         assert_eq!(readers(&kit, &kit.client().await).await.len(), 0);
         kit.config.pool.as_ref().unwrap().close().await;
+    }
+}
+
+/// A shard may subscribe inside the transaction that loads its checkpoint.
+#[tokio::test]
+async fn subscribing_from_the_oldest_message_needs_no_free_connection() {
+    for cursors in MODES {
+        let Some(mut kit) = Kit::durable(cursors) else {
+            return;
+        };
+        let pool = PgPoolOptions::new().max_connections(1).connect_lazy(&kit.config.url).unwrap();
+        kit.config = kit.config.pool(pool.clone());
+        let bus = kit.bus().await;
+        let sent = Publisher::new(bus.clone()).publish("t", "first").await;
+        let only_connection = pool.acquire().await.unwrap();
+        let mut feed = subscribe(&bus, "t", Start::Oldest).await;
+        drop(only_connection);
+        assert_eq!(feed.frame().await.payload, sent.payload);
+        pool.close().await;
     }
 }
 
