@@ -91,20 +91,24 @@ test('a second schedule with the same name fails, unless it replaces the first',
 test('a draining stop allows a final checkpoint', async t => {
   const node = await t.connect({ ttl: 5000 })
   const loaded = []
-  const serve = options =>
+  let running
+  const serve = (version, options) =>
     node.shards('orders', { count: 1, ...options }, async shard => {
       loaded.push(await shard.load())
+      running = version
       for await (const _ of shard.every(3_600_000));
       await shard.save(loaded.length)
     })
-  const service = serve()
-  await until(() => loaded.length === 1)
+  const service = serve('first')
+  await until(() => running === 'first')
   await service.stop({ drain: true })
-  serve()
-  await until(() => loaded.length === 2)
-  serve({ replace: true })
-  await until(() => loaded.length === 3)
-  assert.deepEqual(loaded, [undefined, 1, 2])
+  serve('second')
+  await until(() => running === 'second')
+  serve('third', { replace: true })
+  await until(() => running === 'third')
+  // A planner that noticed the stop grants the shard again, so there can be more than three runs.
+  const [, ...saved] = loaded.keys()
+  assert.deepEqual(loaded, [undefined, ...saved])
 })
 
 test('runs are wrapped, measured and logged with fields', async t => {
