@@ -60,8 +60,8 @@ const MANAGERS: &[Manager] = &[
         postgres: &["postgresql"],
         pgbouncer: &["pgbouncer"],
         redis: &["redis-server"],
-        // `mariadb-install-db` needs `my_print_defaults`, which is in the client package.
-        mariadb: &["mariadb-server-core", "mariadb-client-core"],
+        // The smaller `-core` packages lack the `metadata_lock_info` plugin, which `doctor` reads.
+        mariadb: &["mariadb-server"],
         etcd: &["etcd-server"],
         as_root: true,
     },
