@@ -101,10 +101,12 @@ impl FenceStatement {
     }
 }
 
-/// Returns whether a SQLSTATE is a connection error, a lack of resources, an operator intervention or
-/// a system error.
+/// Returns whether a SQLSTATE is a connection error, a lack of resources, an operator intervention, a
+/// system error or a timeout that ended the session.
 fn is_outage(code: &str) -> bool {
-    matches!(code.get(..2), Some("08" | "53" | "57" | "58"))
+    // `idle_in_transaction_session_timeout` or `transaction_timeout`.
+    let is_session_timeout = matches!(code, "25P03" | "25P04");
+    is_session_timeout || matches!(code.get(..2), Some("08" | "53" | "57" | "58"))
 }
 
 struct Location<'a> {

@@ -55,13 +55,13 @@ macro_rules! assert_fails {
 }
 
 #[tokio::test]
-async fn a_server_that_is_out_of_resources_is_unavailable() {
+async fn resource_errors_and_session_timeouts_are_unavailable() {
     let Some(sandbox) = Sandbox::new().await else {
         return;
     };
     let statement = FenceStatement::fence(sandbox.guard(KEY, 7).lease.as_ref().unwrap()).unwrap();
-    // A full disk, a lack of memory, and an I/O error.
-    for code in ["53100", "53200", "58030"] {
+    // A full disk, a lack of memory, an I/O error, and the two timeouts that end a session.
+    for code in ["53100", "53200", "58030", "25P03", "25P04"] {
         let error = statement.error(Some(code), None, "failed".into());
         assert!(matches!(error, FenceError::Unavailable { .. }), "{code}: {error:?}");
     }
