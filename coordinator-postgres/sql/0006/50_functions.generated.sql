@@ -4,6 +4,20 @@
 create function {schema}.schema_version_6() returns integer
 language sql immutable as $$ select 6 $$;
 
+create function {schema}.log_skip_deleted(wanted uuid[], after bigint[])
+returns bigint[] language plpgsql volatile set enable_seqscan = off set jit = off
+set plan_cache_mode = force_generic_plan set lock_timeout = '1ms' as $$
+begin
+    return array(
+        select coalesce(
+            (select min(log.number) - 1 from {schema}.log
+                where log.topic = one.topic and log.number > one.last_read),
+            (select known.last from {schema}.log_counter as known where known.topic = one.topic),
+            0)
+        from unnest(wanted, after) with ordinality as one (topic, last_read, place)
+        order by one.place);
+end $$;
+
 create or replace function {schema}.log_number(topics uuid[]) returns bigint
 language plpgsql volatile set enable_seqscan = off set jit = off
 set plan_cache_mode = force_generic_plan as $$

@@ -11,6 +11,7 @@ declare
     new_relations text[] := array[]::text[];
     new_functions text[] := array[
         '{schema}.schema_version_6()',
+        '{schema}.log_skip_deleted(wanted uuid[], after bigint[])',
         '{schema}.safe_id(the_table text, the_column text, inout id bigint)',
         '{schema}.call_safe_id_outside_a_transaction()',
         '{schema}.table_writers(the_table text, the_column text)',

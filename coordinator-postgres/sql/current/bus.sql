@@ -256,6 +256,23 @@ begin
         order by sized.number, sized.topic;
 end $$;
 
+-- Advances each topic's number in `after` past the deleted messages that directly follow it (U14).
+-- This looks at the remaining rows, because a cleanup in watermark mode can leave some below the
+-- floor's number. The lock timeout keeps it from blocking heartbeats on the same session.
+create or replace function {schema}.log_skip_deleted(wanted uuid[], after bigint[])
+returns bigint[] language plpgsql volatile set enable_seqscan = off set jit = off
+set plan_cache_mode = force_generic_plan set lock_timeout = '1ms' as $$
+begin
+    return array(
+        select coalesce(
+            (select min(log.number) - 1 from {schema}.log
+                where log.topic = one.topic and log.number > one.last_read),
+            (select known.last from {schema}.log_counter as known where known.topic = one.topic),
+            0)
+        from unnest(wanted, after) with ordinality as one (topic, last_read, place)
+        order by one.place);
+end $$;
+
 -- Assigns numbers to committed rows that don't have one yet (U12). Never call it in the publisher's
 -- own transaction. Locking and reading are separate statements, so that the read sees everything
 -- the previous lock holder missed.

@@ -33,15 +33,7 @@ const FLOOR: &str = "select {schema}.log_identity(), highest.xid::text, highest.
         select xid, id from {schema}.log_floor where topic = any ($1::text[]::uuid[])
         order by xid desc, id desc limit 1
     ) as highest on true";
-/// Advances each topic's number past the deleted messages that directly follow it. This looks at the
-/// remaining rows, because a cleanup in watermark mode can leave some below the floor's number.
-const SKIP_DELETED: &str = "select coalesce(
-        (select min(log.number) - 1 from {schema}.log
-            where log.topic = one.topic and log.number > one.last_read),
-        (select counter.last from {schema}.log_counter as counter where counter.topic = one.topic),
-        0)
-    from unnest($1::text[]::uuid[], $2::bigint[]) with ordinality as one (topic, last_read, place)
-    order by one.place";
+const SKIP_DELETED: &str = "select {schema}.log_skip_deleted($1::text[]::uuid[], $2)";
 const NUMBER: &str = "select {schema}.log_number($1::text[]::uuid[])";
 const BLOCKER: &str = "select {schema}.log_blocker()";
 
@@ -74,9 +66,7 @@ impl Log {
         if let LogPosition::Numbers(last_read) = position
             && batch.floor.is_some()
         {
-            let rows = self.pool.rows(SKIP_DELETED, &[&ids, last_read]).await?;
-            batch.deleted_up_to =
-                rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
+            batch.deleted_up_to = self.row(SKIP_DELETED, &[&ids, last_read]).await?.try_get(0)?;
         }
         Ok(batch)
     }
@@ -103,9 +93,8 @@ impl Log {
             Cursors::Watermark => state.known_floor = Floor::of(&row, 1)?,
             Cursors::Counter => {
                 let nothing_read = vec![0_i64; ids.len()];
-                let rows = connections.call(SKIP_DELETED, &[&ids, &nothing_read]).await?;
-                let numbers = rows.iter().map(|row| row.read(0)).collect::<Result<_, _>>()?;
-                state.position = LogPosition::Numbers(numbers);
+                let row = connections.call_row(SKIP_DELETED, &[&ids, &nothing_read]).await?;
+                state.position = LogPosition::Numbers(row.read(0)?);
             }
         }
         Ok(state)

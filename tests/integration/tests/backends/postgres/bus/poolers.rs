@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coordinator_core::{Backend, ErrorKind, Start, Topic};
+use coordinator_core::{Backend, ErrorKind, Start, Topic, with_causes};
 use coordinator_harness::{PgBouncer, Pooling, Postgres, Schema};
 use coordinator_postgres::{Cursors, PostgresBackend, Spill};
 use tokio::time::advance;
@@ -98,4 +98,32 @@ async fn a_subscriber_polls_quickly_after_a_message() {
     };
     let frame = with_time_stopped("the subscriber polls", next_frame).await;
     assert_eq!(text(&frame), "second");
+}
+
+/// The lookup shares a session with heartbeats, so it must not queue behind maintenance.
+#[tokio::test]
+async fn subscribing_from_the_oldest_message_does_not_wait_for_a_locked_log() {
+    let Some(kit) = Kit::durable(Cursors::Counter) else {
+        return;
+    };
+    let pooler = PgBouncer::start(kit.schema.url(), Pooling::Transaction, &[]).await;
+    let Some(pooler) = pooler.unwrap() else {
+        return;
+    };
+    let mut config = kit.config.clone().cleanup(false);
+    config.url = pooler.url();
+    let pooled = bus_of(PostgresBackend::connect(config).await.unwrap());
+    let wire = "g/topic/news";
+    Publisher::new(pooled.clone()).publish(wire, "first").await;
+
+    let maintenance = kit.client().await;
+    maintenance.batch_execute(&kit.sql("begin; lock table {schema}.log")).await.unwrap();
+    let error = pooled.subscribe(&[Topic::named(wire)], Start::Oldest).await.err().unwrap();
+    let message = with_causes(&error);
+    assert!(message.contains("lock timeout"), "{message}");
+    assert_eq!(error.kind(), ErrorKind::Unavailable);
+
+    maintenance.batch_execute("commit").await.unwrap();
+    let mut feed = subscribe(&pooled, wire, Start::Oldest).await;
+    assert_eq!(text(&feed.frame().await), "first");
 }
