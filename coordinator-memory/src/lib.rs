@@ -92,7 +92,8 @@
 //! # tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap().block_on(async {
 //! let store = MemoryStore::new();
 //! let locks = store.connect("a").locks.expect("the memory backend has locks");
-//! let (instance, ttl) = (Instance::from_random(1), Duration::from_secs(10));
+//! let instance = Instance::from_random(1);
+//! let ttl = Duration::from_secs(10);
 //! let claim = Claim::new("account/42".into(), "a".into(), instance, ClaimId::new(1), ttl);
 //!
 //! store.link("a").lose_replies(true);
