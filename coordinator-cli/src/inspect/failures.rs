@@ -8,14 +8,11 @@ use coordinator_node::__private::{
     CRONTAB_KEY, CRONTAB_PROBLEM, FailureReport, INVALID_ROWS, failure_reports,
 };
 use coordinator_node::{Operator, Work};
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use serde::Serialize;
 
 use super::fleet::{Fleet, part, time_of};
 use super::output::{abridged, counted, ranges};
-
-/// A member that has exited can't withdraw its reports.
-const SHOWN_AFTER_EXIT: SignedDuration = SignedDuration::from_mins(10);
 
 /// Work that has failed on one member with the same error.
 #[derive(Clone, PartialEq, Serialize)]
@@ -130,7 +127,8 @@ fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
         return if is_live { vec![failure] } else { Vec::new() };
     }
 
-    let is_recent = Timestamp::now().duration_since(time_of(report.at)) < SHOWN_AFTER_EXIT;
+    // A member that has exited can't withdraw its reports.
+    let is_recent = report.is_recent(Timestamp::now().as_millisecond().unsigned_abs());
     let member = report.member.to_string();
     let is_about_list = report.is_about_list();
     if let Some(stage) = report.keyspace.as_str().strip_prefix(CRONTAB_PROBLEM) {

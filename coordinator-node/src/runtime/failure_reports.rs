@@ -1,10 +1,12 @@
 //! The stored form of members' failing shards and items (N6). It is informational only.
 //!
-//! Members are hashed into a few [pages](super::pages). A member only rewrites its own lines, and
-//! drops those of departed members.
+//! Members are hashed into a few [pages](super::pages). A member rewrites its own lines, and
+//! removes old ones that departed members left on its page.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
+use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::{
@@ -18,6 +20,11 @@ use crate::runtime::pages::{MAX_PAGE_BYTES, Page, Pages};
 pub(crate) const KEYSPACE: &str = "coordinator:failures";
 const BUCKETS: NonZeroU16 = NonZeroU16::new(16).expect("not zero");
 const MAX_ERROR_CHARS: usize = 200;
+
+/// How long a failure stays published once the work has left its member, or the member has exited.
+pub(crate) const REMEMBERED_FOR: Duration = Duration::from_mins(10);
+/// The most reports of departed members on one page. A crash loop adds one with every restart.
+const MAX_DEPARTED_REPORTS: usize = 4;
 
 /// The prefix of [`FailureReport::keyspace`] for a schedule set's invalid rows. The set's name follows.
 pub const INVALID_ROWS: &str = "coordinator:invalid-rows/";
@@ -45,6 +52,11 @@ impl FailureReport {
     /// Returns whether this is about the member's list of items, and not about any work.
     pub fn is_about_list(&self) -> bool {
         self.total == 0
+    }
+
+    /// Returns whether the report is still worth showing if its member has exited.
+    pub fn is_recent(&self, unix_millis: u64) -> bool {
+        Duration::from_millis(unix_millis.saturating_sub(self.at)) < REMEMBERED_FOR
     }
 
     pub(crate) fn to_line(&self) -> String {
@@ -124,29 +136,115 @@ impl FailureReports {
         self.0.values().flat_map(parse).collect()
     }
 
-    /// Replaces the reports in a member's bucket that `keep` rejects with `new`. Returns `false` if
-    /// another member changed the bucket first.
+    /// Applies `update` to its member's page. Returns `false` if another member changed the page
+    /// first.
     pub(crate) async fn replace(
         &self,
         store: &dyn CheckpointStore,
         group: &Group,
-        member: Instance,
-        keep: impl Fn(&FailureReport) -> bool,
-        new: &[FailureReport],
+        update: &Update<'_>,
     ) -> Result<bool, CheckpointError> {
-        let bucket = Routing::default().shard_of(member.to_string().as_bytes(), BUCKETS);
+        let bucket = Routing::default().shard_of(update.instance.to_string().as_bytes(), BUCKETS);
         let old = self.0.get(&bucket).cloned().unwrap_or_default();
-        let mut lines: Vec<_> = parse(&old).filter(keep).map(|report| report.to_line()).collect();
-        let mut bytes: usize = lines.iter().map(String::len).sum();
-        lines.extend(new.iter().map(FailureReport::to_line).take_while(|line| {
-            bytes += line.len();
-            bytes <= MAX_PAGE_BYTES
-        }));
+        let text = update.apply(parse(&old));
+        Pages::new(store, group, KEYSPACE).swap(bucket, &old, text).await
+    }
+}
+
+/// Replaces one member's reports for one keyspace.
+pub(crate) struct Update<'a> {
+    pub(crate) instance: Instance,
+    pub(crate) keyspace: &'a Keyspace,
+    pub(crate) reports: &'a [FailureReport],
+    pub(crate) live_members: &'a [Instance],
+    pub(crate) unix_millis: u64,
+}
+
+impl Update<'_> {
+    /// Returns the new text of a page that holds `old`. Departed members only get the room that
+    /// live members don't need.
+    fn apply(&self, old: impl Iterator<Item = FailureReport>) -> String {
+        let (live, mut departed): (Vec<_>, Vec<_>) = old
+            .filter(|report| report.instance != self.instance || report.keyspace != *self.keyspace)
+            .partition(|report| self.live_members.contains(&report.instance));
+        departed.retain(|report| report.is_recent(self.unix_millis));
+        departed.sort_by_key(|report| Reverse(report.at));
+        departed.truncate(MAX_DEPARTED_REPORTS);
+
+        let mut bytes = 0;
+        let mut lines: Vec<_> = live
+            .iter()
+            .chain(self.reports)
+            .chain(&departed)
+            .map(FailureReport::to_line)
+            .take_while(|line| {
+                bytes += line.len();
+                bytes <= MAX_PAGE_BYTES
+            })
+            .collect();
         lines.sort();
-        Pages::new(store, group, KEYSPACE).swap(bucket, &old, lines.concat()).await
+        lines.concat()
     }
 }
 
 fn parse(page: &Page) -> impl Iterator<Item = FailureReport> {
     page.text().split('\n').filter_map(FailureReport::from_line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WRITER: u8 = 0;
+    const NOW: u64 = 1_000_000;
+
+    fn report(member: u8, at: u64) -> FailureReport {
+        FailureReport {
+            instance: Instance::from_bytes([member; 16]),
+            member: "m".into(),
+            keyspace: "k".into(),
+            at,
+            error: "no disk".into(),
+            total: 1,
+            work: vec![(Work::Item("acme".into()), 1)],
+        }
+    }
+
+    /// Returns the page's reports after its only live member has published `new`.
+    fn publish(old: Vec<FailureReport>, new: &FailureReport) -> Vec<FailureReport> {
+        let update = Update {
+            instance: new.instance,
+            keyspace: &new.keyspace,
+            reports: std::slice::from_ref(new),
+            live_members: &[new.instance],
+            unix_millis: NOW,
+        };
+        update.apply(old.into_iter()).split('\n').filter_map(FailureReport::from_line).collect()
+    }
+
+    #[test]
+    fn a_departed_members_report_is_kept_for_ten_minutes() {
+        let recent = report(1, NOW - 599_999);
+        let expired = report(2, NOW - 600_000);
+        let new = report(WRITER, NOW);
+        let page = publish(vec![report(WRITER, NOW - 1), recent.clone(), expired], &new);
+        assert_eq!(page, [new, recent]);
+    }
+
+    #[test]
+    fn a_crash_loop_only_leaves_its_latest_reports() {
+        let old: Vec<_> =
+            (1..=20).map(|restart| report(restart, NOW + u64::from(restart))).collect();
+        let new = report(WRITER, NOW);
+        let page = publish(old.clone(), &new);
+        assert_eq!(page[0], new);
+        assert_eq!(page[1..], old[old.len() - MAX_DEPARTED_REPORTS..]);
+    }
+
+    #[test]
+    fn a_departed_member_gives_way_on_a_full_page() {
+        let large =
+            |member| FailureReport { error: "x".repeat(MAX_PAGE_BYTES / 2), ..report(member, NOW) };
+        assert_eq!(publish(vec![large(1)], &large(WRITER)), [large(WRITER)]);
+    }
 }

@@ -17,15 +17,15 @@ use crate::lease::LeaseState;
 use crate::members::Membership;
 use crate::runtime::backend_call::{CALL_TIMEOUT, call_within};
 use crate::runtime::context::Context;
-use crate::runtime::failure_reports::{FailureReport, FailureReports, summarize};
+use crate::runtime::failure_reports::{
+    FailureReport, FailureReports, REMEMBERED_FOR, Update, summarize,
+};
 use crate::runtime::failures::Listed;
 use crate::runtime::portable::{sleep, timeout};
 
 /// How long restarted work must run to count as recovered. This exceeds typical pool and request
 /// timeouts, so work that keeps timing out stays marked as failing.
 pub(crate) const RECOVERED_AFTER: Duration = Duration::from_secs(120);
-/// How long a failure stays published once the work has left this member.
-const REMEMBERED_FOR: Duration = Duration::from_mins(10);
 
 /// Work moves once it has failed this often, over at least this long.
 const MIN_FAILURES: u32 = 3;
@@ -304,16 +304,25 @@ impl FailingWork {
         let context = &self.context;
         let read_at = context.now();
         let stored = FailureReports::read(store, &context.group).await?;
-        let members = self.membership.live();
-        let keep = |report: &FailureReport| {
-            let is_live = members.iter().any(|member| member.instance == report.instance);
-            let is_ours = report.instance == context.instance && report.keyspace == self.keyspace;
-            is_live && !is_ours
-        };
+        let live_members: Vec<_> =
+            self.membership.live().iter().map(|member| member.instance).collect();
+
         let mut peer_reports = stored.all();
-        peer_reports.retain(|report| report.keyspace == self.keyspace && keep(report));
+        peer_reports.retain(|report| {
+            let is_peer =
+                report.instance != context.instance && live_members.contains(&report.instance);
+            is_peer && report.keyspace == self.keyspace
+        });
         self.state.lock().peer_reports = Some(PeerReports { reports: peer_reports, read_at });
-        stored.replace(store, &context.group, context.instance, keep, reports).await
+
+        let update = Update {
+            instance: context.instance,
+            keyspace: &self.keyspace,
+            reports,
+            live_members: &live_members,
+            unix_millis: context.clock.wall_millis(),
+        };
+        stored.replace(store, &context.group, &update).await
     }
 
     /// Forgets old failures, and groups the rest by error.

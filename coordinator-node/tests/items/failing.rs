@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordinator_memory::MemoryStore;
-use coordinator_node::__private::{FailureReport, failure_reports};
+use coordinator_node::__private::{FailureReport, failure_reports, report_exit};
 use coordinator_node::{Node, ShardConfig};
 use tokio::time::{Instant, sleep_until};
 
@@ -138,6 +138,20 @@ async fn keyspaces_that_start_failing_together_are_all_published() {
     sleep_until(outage + Duration::from_secs(10)).await;
     let operator = builder(&store, "operator").operator().await.unwrap();
     assert_eq!(failure_reports(&operator).await.unwrap().len(), KEYSPACES);
+}
+
+/// N6. Reports are stored on 16 pages, so some of these members must share one.
+#[tokio::test(start_paused = true)]
+async fn a_member_does_not_erase_the_report_of_one_that_has_just_exited() {
+    let store = MemoryStore::new();
+    for member in 0..48 {
+        let node = builder(&store, &format!("m{member}")).start().await.unwrap();
+        report_exit(&node, "k", &[0], "exit code 1").await;
+        node.shutdown().await.unwrap();
+    }
+    let operator = builder(&store, "operator").operator().await.unwrap();
+    let reports = failure_reports(&operator).await.unwrap();
+    assert!(reports.len() > 16, "{reports:?}");
 }
 
 /// N6.
