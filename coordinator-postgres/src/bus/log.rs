@@ -23,6 +23,7 @@ use crate::error::ConnectError;
 use crate::notifier::NotificationKind;
 use crate::pool::Pool;
 use crate::store_error::{StoreError, milliseconds, unsigned};
+use batch::Floors;
 use cursor::LogIdentity;
 pub(super) use feed::LogFeed;
 use position::LogTopics;
@@ -85,7 +86,7 @@ impl Log {
                     identity: parsed.identity,
                     timestamp: parsed.timestamp,
                     already_committed: None,
-                    known_floor: None,
+                    known_floors: Floors::new(),
                 })
             }
         }

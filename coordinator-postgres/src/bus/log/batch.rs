@@ -1,5 +1,7 @@
 //! Decodes the result of a log read.
 
+use std::collections::BTreeMap;
+
 use coordinator_core::{Bytes, Frame, FrameKind, Instance, MemberId};
 use uuid::Uuid;
 
@@ -12,10 +14,12 @@ use crate::query::{QueryError, Row};
 pub(super) struct LogBatch {
     pub(super) identity: LogIdentity,
     pub(super) snapshot: Snapshot,
-    /// The position up to which rows were deleted, if any of them hadn't been read yet.
-    pub(super) floor: Option<Floor>,
+    /// The highest position up to which rows were deleted, if any of them hadn't been read yet.
+    pub(super) highest_floor: Option<Floor>,
+    /// In watermark mode, each topic's floor. Empty unless there is a `highest_floor`.
+    pub(super) floors: Floors,
     /// In counter mode, the number up to which each topic's messages were deleted. Empty unless
-    /// there is a `floor`.
+    /// there is a `highest_floor`.
     pub(super) deleted_up_to: Vec<i64>,
     /// Whether some rows are not deliverable yet.
     pub(super) has_pending_rows: bool,
@@ -30,9 +34,12 @@ pub(super) struct Floor {
     pub(super) id: i64,
 }
 
+/// Floors by topic index.
+pub(super) type Floors = BTreeMap<usize, Floor>;
+
 impl Floor {
     /// Decodes the transaction ID in `column` and the row ID that follows it.
-    pub(super) fn of(row: &Row, column: usize) -> Result<Option<Self>, QueryError> {
+    fn of(row: &Row, column: usize) -> Result<Option<Self>, QueryError> {
         let Some(xid) = row.try_get::<Option<&str>>(column)? else {
             return Ok(None);
         };
@@ -65,7 +72,8 @@ impl LogBatch {
         let mut batch = Self {
             identity: LogIdentity::of(first.try_get(0)?),
             snapshot: Snapshot::parse(first.try_get(1)?),
-            floor: Floor::of(first, 2)?,
+            highest_floor: Floor::of(first, 2)?,
+            floors: Floors::new(),
             deleted_up_to: Vec::new(),
             has_pending_rows: first.try_get(4)?,
             rows: Vec::with_capacity(rows.len()),

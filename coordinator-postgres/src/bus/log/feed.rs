@@ -137,8 +137,8 @@ impl LogFeed {
         if self.state.identity != batch.identity {
             return self.rewind();
         }
-        if let Some(floor) = batch.floor {
-            self.report_floor(floor);
+        for (topic_index, floor) in &batch.floors {
+            self.report_floor(*topic_index, *floor);
         }
         for row in &batch.rows {
             // Numbers are consecutive, so any unread ones before this row were deleted.
@@ -205,7 +205,7 @@ impl LogFeed {
         numbers[topic_index] = up_to;
 
         let mut gap = Gap::new(GapCause::Retention);
-        gap.topic = self.state.log_topics.topics.values().nth(topic_index).cloned();
+        gap.topic = self.state.log_topics.topic(topic_index).cloned();
         gap.missing = Some(up_to.abs_diff(last_read));
         gap.range = Some((self.state.cursor(&from), self.state.cursor(&self.state.position)));
         self.ready.push_back(FeedEvent::Gap(gap));
@@ -213,20 +213,16 @@ impl LogFeed {
 
     /// In watermark mode, reports a gap if rows were deleted before they were read (U14). That
     /// includes a floor at a row that this feed would skip, because it may need a row below that one.
-    fn report_floor(&mut self, floor: Floor) {
-        let is_watermark = matches!(self.state.position, LogPosition::Watermark { .. });
-        if !is_watermark || self.state.known_floor == Some(floor) {
+    fn report_floor(&mut self, topic_index: usize, floor: Floor) {
+        let known_floor = self.state.known_floors.insert(topic_index, floor);
+        if known_floor == Some(floor) || floor.position() <= self.state.position {
             return;
         }
-        self.state.known_floor = Some(floor);
 
         let mut gap = Gap::new(GapCause::Retention);
+        gap.topic = self.state.log_topics.topic(topic_index).cloned();
         let from = self.state.cursor(&self.state.position);
         gap.range = Some((from, self.state.cursor(&floor.position())));
-        let topics = &self.state.log_topics.topics;
-        if topics.len() == 1 {
-            gap.topic = topics.values().next().cloned();
-        }
         self.ready.push_back(FeedEvent::Gap(gap));
     }
 

@@ -32,6 +32,10 @@ impl LogTopics {
         self.topics.keys().position(|key| *key == id)
     }
 
+    pub(super) fn topic(&self, index: usize) -> Option<&Topic> {
+        self.topics.values().nth(index)
+    }
+
     /// Hashes the topics, so that a counter cursor can't be used with a different set.
     pub(super) fn digest(&self) -> u64 {
         let ids: Vec<u8> = self.topics.keys().flat_map(|id| *id.as_bytes()).collect();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use coordinator_core::{Cursor, Topic};
 
-use super::batch::Floor;
+use super::batch::Floors;
 use super::cursor::{self, LogIdentity};
 use super::position::{LogPosition, LogTopics, Snapshot};
 
@@ -18,9 +18,9 @@ pub(in crate::bus) struct ReadState {
     pub(super) timestamp: i64,
     /// Transactions that committed before the subscription started. Their messages are skipped.
     pub(super) already_committed: Option<Snapshot>,
-    /// In watermark mode, a floor that needs no gap because it was already reported or predates the
-    /// subscription. `position` can't move there, since messages may remain below the floor.
-    pub(super) known_floor: Option<Floor>,
+    /// In watermark mode, the floors that need no gap because they were already reported or predate
+    /// the subscription. `position` can't move there, since messages may remain below a floor.
+    pub(super) known_floors: Floors,
 }
 
 impl ReadState {
@@ -42,13 +42,20 @@ impl ReadState {
             identity,
             timestamp,
             already_committed: Some(already_committed),
-            known_floor: None,
+            known_floors: Floors::new(),
         }
     }
 
     /// Returns whether the transaction committed before the subscription started.
     pub(super) fn skips(&self, xid: u64) -> bool {
         self.already_committed.as_ref().is_some_and(|snapshot| snapshot.is_visible(xid))
+    }
+
+    /// Returns the known floors that are ahead of `position`.
+    pub(super) fn unpassed_floors(&self) -> Floors {
+        let mut floors = self.known_floors.clone();
+        floors.retain(|_, floor| floor.position() > self.position);
+        floors
     }
 
     pub(super) fn cursor(&self, position: &LogPosition) -> Cursor {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::Log;
-use super::batch::{Floor, LogBatch};
+use super::batch::{Floors, LogBatch};
 use super::cursor::LogIdentity;
 use super::position::{LogPosition, LogTopics};
 use super::read_state::ReadState;
@@ -24,7 +24,7 @@ struct ReadKey {
     position: LogPosition,
     identity: LogIdentity,
     /// Keeps a subscriber from getting a batch that was read before a deletion that it knows about.
-    unpassed_floor: Option<Floor>,
+    unpassed_floors: Floors,
 }
 
 pub(super) type ReadResult = Result<Arc<LogBatch>, Arc<StoreError>>;
@@ -65,7 +65,7 @@ impl Log {
             topics: state.log_topics.clone(),
             position: state.position.clone(),
             identity: state.identity,
-            unpassed_floor: state.known_floor.filter(|floor| floor.position() > state.position),
+            unpassed_floors: state.unpassed_floors(),
         };
         let mut cache = self.reads.lock();
         if let Some(response) = cache.find(&key) {

@@ -1,11 +1,12 @@
 //! Log queries, most of which run on the pool.
 
+use std::iter::zip;
 use std::sync::Arc;
 
 use coordinator_core::Topic;
 
 use super::Log;
-use super::batch::{Floor, LogBatch};
+use super::batch::{Floor, Floors, LogBatch};
 use super::cursor::LogIdentity;
 use super::position::{LogPosition, LogTopics};
 use super::read_state::ReadState;
@@ -27,12 +28,12 @@ const READ_NUMBERS: &str = "{schema}.log_read_numbers($1::text[]::uuid[], $2, $3
 const HEAD: &str = "select identity, snapshot, numbers, {schema}.wall() \
     from {schema}.log_here($1::text[]::uuid[], $2)";
 const REWIND: &str = "select xid, id, numbers from {schema}.log_rewind($1::text[]::uuid[], $2)";
-/// Returns the log's identity and the topics' highest floor, if any.
-const FLOOR: &str = "select {schema}.log_identity(), highest.xid::text, highest.id
-    from (select) as here left join (
-        select xid, id from {schema}.log_floor where topic = any ($1::text[]::uuid[])
-        order by xid desc, id desc limit 1
-    ) as highest on true";
+/// Returns the log's identity and each topic's floor, which is zero if nothing was deleted.
+const FLOORS: &str = "select {schema}.log_identity(),
+        array_agg(coalesce(known.xid::text::bigint, 0) order by one.place),
+        array_agg(coalesce(known.id, 0) order by one.place)
+    from unnest($1::text[]::uuid[]) with ordinality as one (topic, place)
+    left join {schema}.log_floor as known on known.topic = one.topic";
 const SKIP_DELETED: &str = "select {schema}.log_skip_deleted($1::text[]::uuid[], $2)";
 const NUMBER: &str = "select {schema}.log_number($1::text[]::uuid[])";
 const BLOCKER: &str = "select {schema}.log_blocker()";
@@ -62,11 +63,22 @@ impl Log {
         let statement = format!("select {COLUMNS} from {function}");
         let rows = self.pool.rows(&statement, params).await?;
         let mut batch = LogBatch::of(&rows, log_topics)?.ok_or_else(no_rows)?;
-        // The floor shows that messages were lost, but not from which topics.
-        if let LogPosition::Numbers(last_read) = position
-            && batch.floor.is_some()
-        {
-            batch.deleted_up_to = self.row(SKIP_DELETED, &[&ids, last_read]).await?.try_get(0)?;
+
+        // The highest floor shows that messages were lost, but not from which topics.
+        let Some(highest_floor) = batch.highest_floor else {
+            return Ok(batch);
+        };
+        match position {
+            LogPosition::Watermark { .. } if ids.len() == 1 => {
+                batch.floors = Floors::from([(0, highest_floor)]);
+            }
+            LogPosition::Watermark { .. } => {
+                batch.floors = floors(&self.row(FLOORS, &[&ids]).await?)?;
+            }
+            LogPosition::Numbers(last_read) => {
+                let row = self.row(SKIP_DELETED, &[&ids, last_read]).await?;
+                batch.deleted_up_to = row.try_get(0)?;
+            }
         }
         Ok(batch)
     }
@@ -80,17 +92,17 @@ impl Log {
         log_topics: Arc<LogTopics>,
     ) -> Result<ReadState, StoreError> {
         let ids = log_topics.ids();
-        let row = Row::TokioPostgres(connections.call_row(FLOOR, &[&ids]).await?);
+        let row = Row::TokioPostgres(connections.call_row(FLOORS, &[&ids]).await?);
         let mut state = ReadState {
             log_topics,
             position: LogPosition::Watermark { xid: 0, id: 0 },
             identity: LogIdentity::of(row.try_get(0)?),
             timestamp: 0,
             already_committed: None,
-            known_floor: None,
+            known_floors: Floors::new(),
         };
         match self.cursors {
-            Cursors::Watermark => state.known_floor = Floor::of(&row, 1)?,
+            Cursors::Watermark => state.known_floors = floors(&row)?,
             Cursors::Counter => {
                 let nothing_read = vec![0_i64; ids.len()];
                 let row = connections.call_row(SKIP_DELETED, &[&ids, &nothing_read]).await?;
@@ -149,6 +161,16 @@ impl Log {
 fn numbers(row: &Row) -> Result<LogPosition, QueryError> {
     let numbers: Option<Vec<i64>> = row.try_get(2)?;
     Ok(LogPosition::Numbers(numbers.unwrap_or_default()))
+}
+
+/// Reads each topic's floor from a [`FLOORS`] row.
+fn floors(row: &Row) -> Result<Floors, QueryError> {
+    let xids: Option<Vec<i64>> = row.try_get(1)?;
+    let ids: Option<Vec<i64>> = row.try_get(2)?;
+    Ok(zip(xids.unwrap_or_default(), ids.unwrap_or_default())
+        .map(|(xid, id)| Floor { xid: xid.unsigned_abs(), id })
+        .enumerate()
+        .collect())
 }
 
 fn no_rows() -> StoreError {

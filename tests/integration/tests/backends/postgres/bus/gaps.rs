@@ -225,6 +225,35 @@ async fn one_topics_floor_does_not_hide_another_topics_loss() {
     assert_eq!((sports.topic, sports.missing), (Some(Topic::named(SPORTS)), Some(1)));
 }
 
+#[tokio::test]
+async fn a_loss_below_another_topics_floor_is_reported() {
+    for cursors in MODES {
+        let Some(mut log) = Log::start(cursors).await else { return };
+        log.publish(SPORTS, "older").await;
+        log.publish_and_delete(NEWS, 1).await;
+        let mut feed = log.subscribe(&[NEWS, SPORTS], Start::Oldest).await;
+        log.delete("older").await;
+        log.publish(NEWS, "kept").await;
+        assert_eq!(retention_gap(&mut feed).await.topic, Some(Topic::named(SPORTS)));
+        assert_eq!(text(&feed.frame().await), "kept");
+    }
+}
+
+#[tokio::test]
+async fn a_topic_whose_deleted_messages_were_read_gets_no_gap() {
+    for cursors in MODES {
+        let Some(mut log) = Log::start(cursors).await else { return };
+        let mut feed = log.subscribe(&[NEWS, SPORTS], Start::Now).await;
+        log.publish(SPORTS, "read").await;
+        assert_eq!(text(&feed.frame().await), "read");
+        log.delete("read").await;
+        log.publish_and_delete(NEWS, 1).await;
+        log.publish(NEWS, "kept").await;
+        assert_eq!(retention_gap(&mut feed).await.topic, Some(Topic::named(NEWS)));
+        assert_eq!(text(&feed.frame().await), "kept");
+    }
+}
+
 /// After a fleet changes its `cursors` setting, messages can remain below the floor.
 #[tokio::test]
 async fn a_message_below_the_floor_is_still_delivered() {
