@@ -32,11 +32,21 @@ pub(super) struct StreamReader {
     behind: bool,
     /// Whether the position is known. If not, the first notice sets it.
     has_position: bool,
+    /// The position just before the first notice's entry, until a read shows whether that notice
+    /// came from our log.
+    announced_start: Option<LogPosition>,
 }
 
 impl StreamReader {
     pub(super) fn new(topic: Topic, position: LogPosition) -> Self {
-        Self { topic, position, repeats: Repeats::default(), behind: true, has_position: true }
+        Self {
+            topic,
+            position,
+            repeats: Repeats::default(),
+            behind: true,
+            has_position: true,
+            announced_start: None,
+        }
     }
 
     /// Creates a reader that stays idle until the first notice and starts there. This avoids
@@ -73,6 +83,11 @@ impl StreamReader {
         if !self.has_position {
             self.has_position = true;
             self.position.id = notice.entry.id;
+            self.announced_start = Some(LogPosition {
+                identity: Some(notice.identity.clone()),
+                id: notice.entry.id,
+                number: Some(notice.entry.first.saturating_sub(1)),
+            });
         }
         if self.can_deliver(notice) {
             self.deliver(&notice.entry, emit);
@@ -96,6 +111,12 @@ impl StreamReader {
         page: &Page,
         emit: &mut dyn FnMut(&LogPosition, ReadEvent),
     ) {
+        // The notice's number reveals messages that were deleted before this first read (U14).
+        if let Some(start) = self.announced_start.take()
+            && start.identity.as_ref() == Some(&page.identity)
+        {
+            self.position = start;
+        }
         if page.entries.iter().any(|entry| self.repeats_a_number(entry)) {
             self.position.identity = Some(page.identity.clone());
             return self.rewind(emit);
@@ -280,8 +301,8 @@ mod tests {
         let read = page("a", 9, vec![entry(6, 2)]);
         assert_eq!(events(|to| reader.handle_page(&read, to)), [-2, 6, 7, -2]);
         assert_eq!(events(|to| reader.handle_notice(&notice("a", entry(10, 1)), to)), [10]);
-        let mut oldest = StreamReader::new(Topic::new("t"), LogPosition::default());
-        assert_eq!(events(|to| oldest.handle_page(&read, to)), [6, 7, -2]);
+        let mut unnumbered = StreamReader::new(Topic::new("t"), LogPosition::default());
+        assert_eq!(events(|to| unnumbered.handle_page(&read, to)), [6, 7, -2]);
     }
 
     /// U2: a retried publish is stored twice but delivered once.
@@ -321,6 +342,24 @@ mod tests {
         let read = page("a", 8, vec![entry(7, 2)]);
         assert_eq!(events(|to| reader.handle_page(&read, to)), [7, 8]);
         assert_eq!(events(|to| reader.handle_notice(&notice("a", entry(9, 1)), to)), [9]);
+    }
+
+    /// U14: only a notice from the same log shows which messages an idle reader should have found.
+    #[test]
+    fn messages_deleted_after_the_first_notice_are_missing() {
+        let trimmed = page("a", 9, vec![entry(9, 1)]);
+        let emptied = page("a", 8, vec![]);
+        for (notice_from, read, expected) in [
+            ("a", &trimmed, vec![-2, 9]),
+            ("a", &emptied, vec![-2]),
+            ("other database", &trimmed, vec![9]),
+        ] {
+            let mut reader = StreamReader::from_first_notice(Topic::new("t"));
+            let first = notice(notice_from, entry(7, 2));
+            assert_eq!(events(|to| reader.handle_notice(&first, to)), [0; 0]);
+            reader.begin_read();
+            assert_eq!(events(|to| reader.handle_page(read, to)), expected);
+        }
     }
 
     /// U15: a server that loads an older copy of its data without restarting reuses message
