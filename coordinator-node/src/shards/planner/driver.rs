@@ -1,5 +1,6 @@
-//! Drives the planner state machine: campaigns for its lease, sends its store requests and logs its
-//! plans.
+//! Drives the planner state machine: campaigns for its lease and sends its store requests.
+
+mod reporter;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -9,18 +10,17 @@ use coordinator_core::__private::{Directives, ItemList};
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::machine::planner::{
     EvictCause, PlannedSwap, Planner, PlannerAction as Action, PlannerConfig,
-    PlannerEvent as Event, ResignCause, Summary,
+    PlannerEvent as Event, ResignCause,
 };
 use coordinator_core::{
-    AssignmentError, AssignmentStore, Epoch, ErrorKind, FencingToken, Key, Keyspace, LockBackend,
-    MemberLife, MembershipError, MembershipStore, MemoryId, Moment, Strategy, Swap, Swapped,
-    Versions,
+    AssignmentError, AssignmentStore, ErrorKind, FencingToken, Key, Keyspace, LockBackend,
+    MemberLife, MembershipError, MembershipStore, MemoryId, Moment, Strategy, Swap, Versions,
 };
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::{debug, info, trace, warn};
+use tracing::{debug, info, warn};
 
 use super::controls::ControlWatcher;
 use super::moves::MoveTracker;
@@ -39,6 +39,7 @@ use crate::runtime::watch;
 use crate::shards::item_source::ItemFeed;
 use crate::shards::list_check::ListCheck;
 use crate::telemetry;
+use reporter::Reporter;
 
 /// How long a former planner keeps reporting its error while it waits for the lease.
 const STANDBY_AFTER: Duration = Duration::from_secs(3);
@@ -86,8 +87,7 @@ pub(super) struct Driver {
     /// The membership's last known trust deadline, which advances with each successful heartbeat.
     trusted_until: Option<Moment>,
     store_identity: Option<MemoryId>,
-    /// The request ID and summary of the in-flight plan.
-    pending_plan: Option<(u64, Summary)>,
+    reporter: Reporter,
     moves: Option<Box<MoveTracker>>,
     end: CancellationToken,
     /// Set once planning should stop. The driver still waits for in-flight requests.
@@ -129,6 +129,7 @@ impl Driver {
             machine: Planner::new(config, strategy),
             lease: PlannerLease::CoolingDown(context.now()),
             round_recovery: Arc::new(context.recoveries.running(format!("planner/{keyspace}"))),
+            reporter: Reporter::new(keyspace.clone(), context.member_id.clone()),
             context: context.clone(),
             membership: membership.clone(),
             keyspace,
@@ -136,7 +137,6 @@ impl Driver {
             membership_state,
             trusted_until: None,
             store_identity: None,
-            pending_plan: None,
             end,
             ending: false,
         })
@@ -265,8 +265,7 @@ impl Driver {
                 self.floor = self.floor.max(Some(token));
                 self.lease =
                     PlannerLease::Leading { held, _wants_reports: self.membership.want_reports() };
-                debug!(keyspace = %self.keyspace, member = %self.context.member_id, %token, "planning");
-                self.set_planning_gauge(1.0);
+                self.reporter.started_planning(token);
                 self.comparison = None;
                 self.items = self.list_check.as_ref().map(|check| {
                     check.source.follow(&self.context, &self.keyspace, &check.failing)
@@ -354,12 +353,7 @@ impl Driver {
     fn give_up_lease(&mut self, cool_down: Duration) {
         self.lease = PlannerLease::CoolingDown(self.context.now() + cool_down);
         self.stop_listening();
-        self.set_planning_gauge(0.0);
-    }
-
-    fn set_planning_gauge(&self, planning: f64) {
-        let labels = [("keyspace", self.keyspace.as_str())];
-        telemetry::gauge(telemetry::PLANNING, planning, &labels);
+        self.reporter.stopped_planning();
     }
 
     /// Stops making new plans, but keeps the lease until the last swap completes.
@@ -370,7 +364,7 @@ impl Driver {
         if let PlannerLease::Campaigning(_) = self.lease {
             self.give_up_lease(Duration::ZERO);
         }
-        self.set_planning_gauge(0.0);
+        self.reporter.stopped_planning();
     }
 
     fn on_response(&mut self, event: Event) {
@@ -384,7 +378,7 @@ impl Driver {
             self.listen(snapshot.versions);
         }
         if let Event::SwapAnswered { request, answer } = &event {
-            self.log_swap(*request, answer.as_ref().ok());
+            self.reporter.swap_answered(*request, answer.as_ref().ok());
         }
         if self.items.is_some() {
             // Review the list first, or the first plan could start items that it lacks.
@@ -396,7 +390,7 @@ impl Driver {
 
     fn dispatch(&mut self, event: Event) {
         let now = self.context.now();
-        trace!(keyspace = %self.keyspace, event = event_name(&event), "planner event");
+        self.reporter.event(&event);
         for action in self.machine.step(now, event) {
             self.perform(action);
         }
@@ -418,7 +412,7 @@ impl Driver {
             Action::Swap(plan) => self.swap(plan),
             Action::Evict { life, cause } => self.evict(life, cause),
             Action::Resign { cool_down, cause } => {
-                self.log_resignation(&cause);
+                self.reporter.resigning(&cause);
                 if let ResignCause::Superseded { by } = cause {
                     self.floor = self.floor.max(Some(by));
                 }
@@ -481,13 +475,7 @@ impl Driver {
     }
 
     fn swap(&mut self, plan: PlannedSwap) {
-        let summary = plan.summary;
-        debug!(
-            keyspace = %self.keyspace, token = %plan.token,
-            granted = summary.granted, revoked = summary.revoked, freed = summary.freed,
-            ended = plan.ended.len(), bytes = plan.document.len(), "plan"
-        );
-        self.pending_plan = Some((plan.request, summary));
+        self.reporter.planned(&plan);
         if let Some(moves) = &mut self.moves {
             moves.planned(&plan);
         }
@@ -513,16 +501,7 @@ impl Driver {
     }
 
     fn evict(&mut self, (member, incarnation): MemberLife, cause: EvictCause) {
-        let (label, why) = match cause {
-            EvictCause::Overran => ("overran", "it did not release its shards in time"),
-            EvictCause::Missing => {
-                ("missing", "the store has no record of it, so its shards wait for max_ttl")
-            }
-        };
-        warn!(keyspace = %self.keyspace, %member, %incarnation, cause = why, "evicting");
-        let labels = [("keyspace", self.keyspace.as_str()), ("cause", label)];
-        telemetry::count(telemetry::EVICTIONS, 1, &labels);
-
+        self.reporter.evicting(&member, incarnation, cause);
         let store = self.members.clone();
         let context = self.context.clone();
         let id = member.clone();
@@ -570,64 +549,5 @@ impl Driver {
                 }
             }
         }));
-    }
-
-    fn log_resignation(&self, cause: &ResignCause) {
-        let keyspace = &self.keyspace;
-        let member = &self.context.member_id;
-        // A rejection has already been logged with its cause.
-        if let ResignCause::Superseded { .. } | ResignCause::Rejected = cause {
-            info!(%keyspace, %member, %cause, "no longer planning");
-        } else {
-            warn!(%keyspace, %member, %cause, "cannot plan; resigning so that another member can try");
-        }
-    }
-
-    /// Logs the result of a swap and updates the metrics.
-    fn log_swap(&mut self, request: u64, answer: Option<&Swapped>) {
-        let Some((_, summary)) = self.pending_plan.take_if(|(sent, _)| *sent == request) else {
-            return;
-        };
-        let (outcome, epoch) = match answer {
-            Some(Swapped::Stored(epoch)) => ("stored", Some(*epoch)),
-            Some(Swapped::Conflict { .. }) => ("conflict", None),
-            Some(Swapped::Fenced { .. }) => ("fenced", None),
-            Some(Swapped::NotEnded(_)) => ("not-ended", None),
-            None => ("failed", None),
-        };
-        let keyspace = self.keyspace.as_str();
-        let labels = [("keyspace", keyspace), ("outcome", outcome)];
-        telemetry::count(telemetry::PLANS, 1, &labels);
-        if let Some(epoch) = epoch {
-            self.log_stored(epoch, summary);
-        } else {
-            debug!(keyspace, outcome, "plan not stored");
-        }
-    }
-
-    fn log_stored(&self, epoch: Epoch, summary: Summary) {
-        let Summary { granted, revoked, freed, .. } = summary;
-        let keyspace = self.keyspace.as_str();
-        let member = &self.context.member_id;
-        info!(keyspace, %member, %epoch, granted, revoked, freed, "assigned");
-        for (what, shards) in [("granted", granted), ("revoked", revoked), ("freed", freed)] {
-            let labels = [("keyspace", keyspace), ("what", what)];
-            telemetry::count(telemetry::SHARDS_PLANNED, shards as u64, &labels);
-        }
-    }
-}
-
-fn event_name(event: &Event) -> &'static str {
-    match event {
-        Event::Leading { .. } => "leading",
-        Event::Lost => "lost",
-        Event::Beat { .. } => "beat",
-        Event::Changed => "changed",
-        Event::LeadAnswered { .. } => "lead-answered",
-        Event::LoadAnswered { .. } => "load-answered",
-        Event::SnapshotAnswered { .. } => "snapshot-answered",
-        Event::SwapAnswered { .. } => "swap-answered",
-        Event::EvictAnswered { .. } => "evict-answered",
-        Event::Tick => "tick",
     }
 }
