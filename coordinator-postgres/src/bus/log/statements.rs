@@ -73,6 +73,7 @@ impl Log {
                 batch.floors = Floors::from([(0, highest_floor)]);
             }
             LogPosition::Watermark { .. } => {
+                // If a cleanup has run since the read, a gap may cover rows that are in the batch.
                 batch.floors = floors(&self.row(FLOORS, &[&ids]).await?)?;
             }
             LogPosition::Numbers(last_read) => {

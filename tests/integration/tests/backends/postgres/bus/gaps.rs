@@ -233,8 +233,8 @@ async fn a_loss_below_another_topics_floor_is_reported() {
         log.publish_and_delete(NEWS, 1).await;
         let mut feed = log.subscribe(&[NEWS, SPORTS], Start::Oldest).await;
         log.delete("older").await;
-        log.publish(NEWS, "kept").await;
         assert_eq!(retention_gap(&mut feed).await.topic, Some(Topic::named(SPORTS)));
+        log.publish(NEWS, "kept").await;
         assert_eq!(text(&feed.frame().await), "kept");
     }
 }
