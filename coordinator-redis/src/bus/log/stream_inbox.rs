@@ -51,6 +51,8 @@ struct InboxState {
     bytes: usize,
     /// Whether any notices were dropped, in which case the feed must read the logs to catch up.
     has_missed: bool,
+    /// The channels that have had a notice.
+    announced: BTreeSet<Bytes>,
 }
 
 impl StreamInbox {
@@ -61,8 +63,11 @@ impl StreamInbox {
     fn push(&self, channel: &Bytes, notice: Option<EntryNotice>) {
         let mut state = self.state.lock();
         let has_room = state.notices.len() < MAX_NOTICES && state.bytes < MAX_BYTES;
+        let is_accepting = has_room && !state.has_missed;
+        // A best-effort feed starts at a channel's first notice (U20), so no read can replace it.
+        let is_first = notice.is_some() && state.announced.insert(channel.clone());
         match notice {
-            Some(notice) if has_room && !state.has_missed => {
+            Some(notice) if is_accepting || is_first => {
                 state.bytes += notice.entry.packet.len();
                 state.notices.push_back((channel.clone(), notice));
             }
@@ -80,8 +85,8 @@ impl StreamInbox {
         Some((channel, notice))
     }
 
-    /// Returns whether any notices were dropped since the last call. Drain the queue first because
-    /// the dropped notices are newer than the queued ones.
+    /// Returns whether any notices were dropped since the last call. Drain the queue first, so that
+    /// every reader knows where to start.
     pub(super) fn take_missed(&self) -> bool {
         std::mem::take(&mut self.state.lock().has_missed)
     }
@@ -179,5 +184,24 @@ mod tests {
         assert_eq!(taken, (0..MAX_NOTICES as u64).collect::<Vec<_>>());
         assert!(inbox.take_missed() && !inbox.take_missed());
         assert_eq!(inbox.state.lock().bytes, 0);
+    }
+
+    /// U20: a best-effort feed can't read a log until it has had a notice from it.
+    #[test]
+    fn a_channels_first_notice_is_never_dropped() {
+        let router = LogRouter::new(DatabaseHeader::new(0));
+        let busy = Bytes::from_static(b"busy");
+        let quiet = Bytes::from_static(b"quiet");
+        let inbox = Arc::new(StreamInbox::new([busy.clone(), quiet.clone()].into()));
+        router.add(&inbox);
+        for first in 0..2_000 {
+            router.message(&busy, notice(first, "p"));
+        }
+        router.set_subscribed(&quiet, true);
+        router.message(&quiet, notice(7, "p"));
+        router.message(&quiet, notice(8, "p"));
+        let (channel, last) = std::iter::from_fn(|| inbox.next_notice()).last().unwrap();
+        assert_eq!((channel, last.entry.first), (quiet, 7));
+        assert!(inbox.take_missed());
     }
 }

@@ -78,8 +78,7 @@ impl StreamReader {
         notice: &EntryNotice,
         emit: &mut dyn FnMut(&LogPosition, ReadEvent),
     ) {
-        // The notice may be from a different database, so use only its ID and read the entry
-        // ourselves.
+        // The notice may be from a different database, so read the entry ourselves.
         if !self.has_position {
             self.has_position = true;
             self.position.id = notice.entry.id;
