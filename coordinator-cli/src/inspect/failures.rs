@@ -127,8 +127,6 @@ fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
         return if is_live { vec![failure] } else { Vec::new() };
     }
 
-    // A member that has exited can't withdraw its reports.
-    let is_recent = report.is_recent(Timestamp::now().as_millisecond().unsigned_abs());
     let member = report.member.to_string();
     let is_about_list = report.is_about_list();
     if let Some(stage) = report.keyspace.as_str().strip_prefix(CRONTAB_PROBLEM) {
@@ -144,8 +142,9 @@ fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
         return if is_live { vec![failure] } else { Vec::new() };
     }
 
-    let is_current = is_live || (is_recent && !is_about_list);
-    if !is_current {
+    // A member that has exited can't withdraw its reports.
+    let now = Timestamp::now().as_millisecond().unsigned_abs();
+    if !is_live && !report.outlives_its_member(now) {
         return Vec::new();
     }
     let Some(keyspace) =

@@ -21,9 +21,9 @@ pub(crate) const KEYSPACE: &str = "coordinator:failures";
 const BUCKETS: NonZeroU16 = NonZeroU16::new(16).expect("not zero");
 const MAX_ERROR_CHARS: usize = 200;
 
-/// How long a failure stays published once the work has left its member, or the member has exited.
+/// How long a failure stays published once the work has left its member.
 pub(crate) const REMEMBERED_FOR: Duration = Duration::from_mins(10);
-/// The most reports of departed members on one page. A crash loop adds one with every restart.
+/// Limits the reports of departed members on one page, because every failing member reads them.
 const MAX_DEPARTED_REPORTS: usize = 4;
 
 /// The prefix of [`FailureReport::keyspace`] for a schedule set's invalid rows. The set's name follows.
@@ -54,9 +54,18 @@ impl FailureReport {
         self.total == 0
     }
 
-    /// Returns whether the report is still worth showing if its member has exited.
-    pub fn is_recent(&self, unix_millis: u64) -> bool {
-        Duration::from_millis(unix_millis.saturating_sub(self.at)) < REMEMBERED_FOR
+    /// Returns whether the report is still worth showing if its member has exited. Problems with a
+    /// member's own list, crontab or rows end when it exits.
+    pub fn outlives_its_member(&self, unix_millis: u64) -> bool {
+        let is_about_work =
+            !self.is_about_list() && !self.keyspace.as_str().starts_with(INVALID_ROWS);
+        let age = Duration::from_millis(unix_millis.saturating_sub(self.at));
+        is_about_work && age < REMEMBERED_FOR
+    }
+
+    /// Returns whether the same work failed the same way, as it does after a restart.
+    fn repeats(&self, other: &Self) -> bool {
+        self.keyspace == other.keyspace && self.error == other.error && self.work == other.work
     }
 
     pub(crate) fn to_line(&self) -> String {
@@ -164,12 +173,10 @@ impl Update<'_> {
     /// Returns the new text of a page that holds `old`. Departed members only get the room that
     /// live members don't need.
     fn apply(&self, old: impl Iterator<Item = FailureReport>) -> String {
-        let (live, mut departed): (Vec<_>, Vec<_>) = old
+        let (live, departed): (Vec<_>, Vec<_>) = old
             .filter(|report| report.instance != self.instance || report.keyspace != *self.keyspace)
             .partition(|report| self.live_members.contains(&report.instance));
-        departed.retain(|report| report.is_recent(self.unix_millis));
-        departed.sort_by_key(|report| Reverse(report.at));
-        departed.truncate(MAX_DEPARTED_REPORTS);
+        let departed = self.worth_keeping(departed);
 
         let mut bytes = 0;
         let mut lines: Vec<_> = live
@@ -184,6 +191,20 @@ impl Update<'_> {
             .collect();
         lines.sort();
         lines.concat()
+    }
+
+    /// Selects departed members' newest reports, and only one from a crash loop.
+    fn worth_keeping(&self, mut departed: Vec<FailureReport>) -> Vec<FailureReport> {
+        departed.retain(|report| report.outlives_its_member(self.unix_millis));
+        departed.sort_by_key(|report| Reverse(report.at));
+        let mut kept = Vec::new();
+        for report in departed {
+            if !self.reports.iter().chain(&kept).any(|newer| newer.repeats(&report)) {
+                kept.push(report);
+            }
+        }
+        kept.truncate(MAX_DEPARTED_REPORTS);
+        kept
     }
 }
 
@@ -204,7 +225,7 @@ mod tests {
             member: "m".into(),
             keyspace: "k".into(),
             at,
-            error: "no disk".into(),
+            error: format!("error {member}"),
             total: 1,
             work: vec![(Work::Item("acme".into()), 1)],
         }
@@ -232,9 +253,8 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_loop_only_leaves_its_latest_reports() {
-        let old: Vec<_> =
-            (1..=20).map(|restart| report(restart, NOW + u64::from(restart))).collect();
+    fn only_the_newest_reports_of_departed_members_are_kept() {
+        let old: Vec<_> = (1..=20).map(|member| report(member, NOW + u64::from(member))).collect();
         let new = report(WRITER, NOW);
         let page = publish(old.clone(), &new);
         assert_eq!(page[0], new);
@@ -242,9 +262,32 @@ mod tests {
     }
 
     #[test]
+    fn a_crash_loop_leaves_one_report() {
+        let crash = |restart| FailureReport {
+            error: "exit code 1".into(),
+            ..report(restart, NOW + u64::from(restart))
+        };
+        let other = report(1, NOW);
+        let old = vec![other.clone(), crash(2), crash(3)];
+        assert_eq!(publish(old.clone(), &crash(4)), [other.clone(), crash(4)]);
+        let new = report(WRITER, NOW);
+        assert_eq!(publish(old, &new), [new, other, crash(3)]);
+    }
+
+    #[test]
+    fn problems_with_a_departed_members_configuration_are_removed() {
+        let list = FailureReport { total: 0, work: Vec::new(), ..report(1, NOW) };
+        let rows = FailureReport { keyspace: format!("{INVALID_ROWS}k").into(), ..report(2, NOW) };
+        let new = report(WRITER, NOW);
+        assert_eq!(publish(vec![list, rows], &new), [new]);
+    }
+
+    #[test]
     fn a_departed_member_gives_way_on_a_full_page() {
-        let large =
-            |member| FailureReport { error: "x".repeat(MAX_PAGE_BYTES / 2), ..report(member, NOW) };
+        let large = |member| FailureReport {
+            error: format!("{member}").repeat(MAX_PAGE_BYTES / 2),
+            ..report(member, NOW)
+        };
         assert_eq!(publish(vec![large(1)], &large(WRITER)), [large(WRITER)]);
     }
 }

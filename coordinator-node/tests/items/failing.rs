@@ -146,7 +146,7 @@ async fn a_member_does_not_erase_the_report_of_one_that_has_just_exited() {
     let store = MemoryStore::new();
     for member in 0..48 {
         let node = builder(&store, &format!("m{member}")).start().await.unwrap();
-        report_exit(&node, "k", &[0], "exit code 1").await;
+        report_exit(&node, "k", &[member], "exit code 1").await;
         node.shutdown().await.unwrap();
     }
     let operator = builder(&store, "operator").operator().await.unwrap();
