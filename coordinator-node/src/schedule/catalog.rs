@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator_core::__private::SCHEDULE_REQUESTS;
-use coordinator_core::{CheckpointError, CheckpointStore, Group, Member, ShardId};
+use coordinator_core::{BoxError, CheckpointError, CheckpointStore, Group, Member, ShardId};
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::runtime::pages::{Page, Pages};
+use crate::runtime::pages::{MAX_PAGE_BYTES, Page, Pages};
 
 /// The metadata key under which a member publishes the version of its crontab.
 pub const CRONTAB_KEY: &str = "crontab";
@@ -22,6 +22,11 @@ const BUCKETS: u8 = 16;
 
 pub(crate) trait Row: Clone + PartialEq + Serialize + DeserializeOwned {
     const KEYSPACE: &str;
+
+    /// Returns how much room the page must keep free for this row to grow.
+    fn reserved_bytes(&self) -> usize {
+        0
+    }
 }
 
 /// Marks a schedule as existing, because listing a store's keyspaces is slow and optional.
@@ -104,10 +109,15 @@ impl Row for Origin {
 /// merged in any order, even after the store is rolled back.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Requests {
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) run: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) pause: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) resume: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reset: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) remove: Option<Timestamp>,
     /// When the attempt to cancel began, so that a late request can't affect another one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -116,6 +126,16 @@ pub(crate) struct Requests {
 
 impl Row for Requests {
     const KEYSPACE: &str = SCHEDULE_REQUESTS;
+
+    /// Reserves room for a resume, so that a full page can't keep a schedule paused.
+    fn reserved_bytes(&self) -> usize {
+        match self.resume {
+            _ if !self.is_paused() => 0,
+            None => r#","resume":"2000-01-01T00:00:00.001Z""#.len(),
+            // Trailing zeros aren't stored, so the next time can be longer.
+            Some(at) => "2000-01-01T00:00:00.001Z".len().saturating_sub(at.to_string().len()),
+        }
+    }
 }
 
 impl Requests {
@@ -195,10 +215,11 @@ impl<R: Row> Table<R> {
             let old = self.stored.remove(&shard).unwrap_or_default();
             let rows: BTreeMap<_, _> =
                 self.rows.extract_if(.., |name, _| bucket_of(name) == bucket).collect();
-            if rows == Self::parse(&old) {
+            let old_rows = Self::parse(&old);
+            if rows == old_rows {
                 continue;
             }
-            let json = serde_json::to_string(&rows)
+            let json = encode(&rows, &old_rows)
                 .map_err(|error| CheckpointError::rejected("replace", R::KEYSPACE, error))?;
             if !pages.swap(shard, &old, json).await? {
                 return Ok(false);
@@ -212,6 +233,75 @@ impl<R: Row> Table<R> {
     }
 }
 
+/// Encodes a page. Fails if it would be too large, unless it needs no more room than `old_rows`.
+fn encode<R: Row>(
+    rows: &BTreeMap<String, R>,
+    old_rows: &BTreeMap<String, R>,
+) -> Result<String, BoxError> {
+    let json = serde_json::to_string(rows)?;
+    let needed = json.len() + reserved_bytes(rows);
+    if needed > MAX_PAGE_BYTES {
+        // Older versions reserve no room, so the page may already be over the limit.
+        let was_needed = serde_json::to_string(old_rows)?.len() + reserved_bytes(old_rows);
+        if needed > was_needed {
+            return Err("the group has too many schedules to store this change; \
+                        remove unused schedules, or split them between groups"
+                .into());
+        }
+    }
+    Ok(json)
+}
+
+fn reserved_bytes<R: Row>(rows: &BTreeMap<String, R>) -> usize {
+    rows.values().map(R::reserved_bytes).sum()
+}
+
 fn bucket_of(name: &str) -> u8 {
     xxh3_64(name.as_bytes()).to_le_bytes()[0] % BUCKETS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Rows = BTreeMap<String, Requests>;
+
+    fn at(millis: i64) -> Option<Timestamp> {
+        Timestamp::from_millisecond(1_800_000_000_000 + millis).ok()
+    }
+
+    /// Returns `count` copies of `row`, with names as long as `reports/` and a UUID.
+    fn tenants(count: usize, row: Requests) -> Rows {
+        (0..count).map(|tenant| (format!("reports/{tenant:036}"), row)).collect()
+    }
+
+    /// Returns the largest page of such rows that is accepted.
+    fn full_page(row: Requests) -> Rows {
+        let counts: Vec<usize> = (1..2_000).collect();
+        let fits = |count: &usize| encode(&tenants(*count, row), &Rows::new()).is_ok();
+        tenants(counts.partition_point(fits), row)
+    }
+
+    #[test]
+    fn every_paused_schedule_on_a_full_page_can_be_resumed() {
+        for earlier_resume in [None, at(0), at(10), at(1)] {
+            let paused = Requests { pause: at(101), resume: earlier_resume, ..Requests::default() };
+            let page = full_page(paused);
+            assert!(page.len() > 540, "{}", page.len());
+            let resumed = tenants(page.len(), Requests { resume: at(102), ..paused });
+            assert!(encode(&resumed, &page).unwrap().len() <= MAX_PAGE_BYTES);
+        }
+    }
+
+    #[test]
+    fn a_page_without_reserved_room_accepts_a_resume_but_no_pause() {
+        let paused = Requests { pause: at(1), ..Requests::default() };
+        let old = tenants(600, paused);
+        let error = encode(&tenants(601, paused), &old).unwrap_err();
+        assert!(error.to_string().contains("too many schedules"), "{error}");
+
+        let mut resumed = old.clone();
+        resumed.first_entry().unwrap().get_mut().resume = at(2);
+        assert!(encode(&resumed, &old).is_ok());
+    }
 }

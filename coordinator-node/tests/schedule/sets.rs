@@ -12,6 +12,7 @@ use coordinator_node::{
 };
 use tokio::sync::watch;
 use tokio::time::sleep;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::fleet::{Fleet, MIDNIGHT, secs};
 use crate::support::logs::Logs;
@@ -111,6 +112,33 @@ impl Tenants {
 
 fn keep_removed(set: ScheduleSet) -> ScheduleSet {
     set.keep_removed(Duration::from_secs_f64(KEEP))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_table_of_requests_keeps_no_schedule_paused() {
+    // Long names that hash to the same page fill it with fewer rows.
+    let rows: Vec<_> = (0..)
+        .map(|tenant| format!("{tenant:0370}"))
+        .filter(|row| xxh3_64(format!("reports/{row}").as_bytes()).is_multiple_of(16))
+        .take(150)
+        .collect();
+    let tenants = Tenants::new(rows.iter().map(|row| (row.as_str(), "0 12 * * *")));
+    tenants.start("a", |set| set).await;
+    tenants.fleet.until(30.0).await;
+
+    let operator = tenants.fleet.operator().await;
+    let mut paused = Vec::new();
+    for row in &rows {
+        let schedule = operator.schedule(format!("reports/{row}"));
+        if schedule.pause().await.is_ok() {
+            paused.push(schedule);
+        }
+    }
+    assert!((100..rows.len()).contains(&paused.len()), "{}", paused.len());
+    for schedule in paused {
+        schedule.resume().await.unwrap();
+    }
+    assert!(!tenants.statuses().await.contains(&ScheduleStatus::Paused));
 }
 
 #[tokio::test(start_paused = true)]
