@@ -10,6 +10,7 @@ use coordinator_core::{BoxError, CheckpointError, CheckpointStore, Group, Member
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::runtime::pages::{MAX_PAGE_BYTES, Page, Pages};
@@ -19,6 +20,9 @@ pub const CRONTAB_KEY: &str = "crontab";
 
 /// The number of pages per table. This is part of the stored format.
 const BUCKETS: u8 = 16;
+
+const TABLE_IS_FULL: &str =
+    "the group has too many schedules to store this change; split them between groups";
 
 pub(crate) trait Row: Clone + PartialEq + Serialize + DeserializeOwned {
     const KEYSPACE: &str;
@@ -109,15 +113,10 @@ impl Row for Origin {
 /// merged in any order, even after the store is rolled back.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Requests {
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) run: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) pause: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) resume: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reset: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) remove: Option<Timestamp>,
     /// When the attempt to cancel began, so that a late request can't affect another one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -238,18 +237,29 @@ fn encode<R: Row>(
     rows: &BTreeMap<String, R>,
     old_rows: &BTreeMap<String, R>,
 ) -> Result<String, BoxError> {
-    let json = serde_json::to_string(rows)?;
+    let json = to_json(rows)?;
     let needed = json.len() + reserved_bytes(rows);
     if needed > MAX_PAGE_BYTES {
         // Older versions reserve no room, so the page may already be over the limit.
-        let was_needed = serde_json::to_string(old_rows)?.len() + reserved_bytes(old_rows);
+        let was_needed = to_json(old_rows)?.len() + reserved_bytes(old_rows);
         if needed > was_needed {
-            return Err("the group has too many schedules to store this change; \
-                        remove unused schedules, or split them between groups"
-                .into());
+            return Err(TABLE_IS_FULL.into());
         }
     }
     Ok(json)
+}
+
+/// Omits null fields to save room. Every version reads a missing field as `None`.
+fn to_json<R: Row>(rows: &BTreeMap<String, R>) -> serde_json::Result<String> {
+    let mut compact = BTreeMap::new();
+    for (name, row) in rows {
+        let mut row = serde_json::to_value(row)?;
+        if let Value::Object(fields) = &mut row {
+            fields.retain(|_, value| !value.is_null());
+        }
+        compact.insert(name, row);
+    }
+    serde_json::to_string(&compact)
 }
 
 fn reserved_bytes<R: Row>(rows: &BTreeMap<String, R>) -> usize {
@@ -289,7 +299,9 @@ mod tests {
             let page = full_page(paused);
             assert!(page.len() > 540, "{}", page.len());
             let resumed = tenants(page.len(), Requests { resume: at(102), ..paused });
-            assert!(encode(&resumed, &page).unwrap().len() <= MAX_PAGE_BYTES);
+            let json = encode(&resumed, &page).unwrap();
+            assert!(json.len() <= MAX_PAGE_BYTES);
+            assert!(serde_json::from_str::<Rows>(&json).unwrap() == resumed);
         }
     }
 

@@ -40,7 +40,7 @@ impl Change {
             .try_collect()
             .await
             .inspect_err(|_| {
-                warn("only some schedules may have changed; run this command again");
+                warn("only some schedules may have changed; fix the error, then run this command again");
             })?;
         let printed = lines.iter().flatten().try_for_each(|line| print(line));
         let refused = lines.iter().filter(|line| line.is_none()).count();
