@@ -1,10 +1,13 @@
 //! Sets up a new session, and reads the server's version, settings and start time.
 
+use std::time::Duration;
+
 use coordinator_backend_kit::StoreError;
 use coordinator_core::{ErrorKind, Guarantee, Guarantees};
 use sqlx::ConnectOptions as _;
 use sqlx::mysql::MySqlConnectOptions;
 use sqlx::{Executor as _, MySqlConnection};
+use tokio::time::sleep;
 
 use crate::config::MySqlConfig;
 use crate::error::{StoreResult, classify};
@@ -27,7 +30,7 @@ const SET_UP: &str = "\
     SHOW GLOBAL STATUS LIKE 'Uptime'; \
     SELECT UNIX_TIMESTAMP(), VERSION(), {writable} AND NOT @@innodb_read_only, \
         @@max_allowed_packet, @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, \
-        CONNECTION_ID(), {server}, @@version, @@version_comment";
+        CONNECTION_ID(), {server}, @@version, @@version_comment, MICROSECOND(NOW(6))";
 
 /// Makes the server reject writes, and requests accept an identity from any server.
 const READ_ONLY: &str = "SET @coordinator_read_only = 1; SET SESSION TRANSACTION READ ONLY";
@@ -89,8 +92,16 @@ impl Server {
                 )));
             }
 
+            // Start times are whole seconds, so a restart within the server's first second would go
+            // unnoticed. Don't use the server until that second has ended.
+            let uptime = uptime.number(1)?;
+            if uptime == 0 {
+                let elapsed = Duration::from_micros(row.number(11)?);
+                sleep(Duration::from_secs(1).saturating_sub(elapsed)).await;
+            }
+
             // The uptime underflows if the clock is set back past the start time.
-            let boot = row.number(0)?.wrapping_sub(uptime.number(1)?);
+            let boot = row.number(0)?.wrapping_sub(uptime);
             let set_boot = format!("SET @coordinator_boot = {boot}");
             run(connection, Statement::new(set_boot)).await?;
             if config.is_read_only {

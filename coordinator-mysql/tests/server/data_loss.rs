@@ -8,6 +8,7 @@ use coordinator_core::{
     with_causes,
 };
 use coordinator_mysql::{ConnectError, MySqlBackend};
+use coordinator_servers::MySql;
 
 use crate::sandbox::{HOUR, Sandbox, TTL, claim, connect, private_server, take, until};
 
@@ -19,7 +20,7 @@ async fn assert_quarantined(locks: &Arc<dyn LockBackend>, key: &str) {
     );
 }
 
-/// Creation and start times have a resolution of one second.
+/// Creation times have a resolution of one second.
 async fn until_a_full_second_has_passed(sandbox: &Sandbox<'_>) {
     let now = sandbox.number("SELECT CAST(UNIX_TIMESTAMP() AS SIGNED)").await;
     sandbox.until_number(&format!("SELECT UNIX_TIMESTAMP() > {now} + 1"), 1).await;
@@ -103,7 +104,6 @@ async fn a_demotion_stops_all_writes_and_a_restart_starts_a_quarantine() {
     assert!(!locks.guarantees().has(Guarantee::SurvivesCrash));
     take(&locks, "after the promotion").await;
 
-    until_a_full_second_has_passed(&sandbox).await;
     server.crash().unwrap();
     server.start_again().unwrap();
     until_a_full_second_has_passed(&sandbox).await;
@@ -115,6 +115,27 @@ async fn a_demotion_stops_all_writes_and_a_restart_starts_a_quarantine() {
             >= noticed * 1_000_000
     );
     assert_eq!(locks.renew(&held, token).await.unwrap(), Renewal::Renewed);
+}
+
+/// I1: a small server can restart several times within one second.
+#[tokio::test]
+async fn each_restart_changes_the_identity_however_soon_it_follows_the_last() {
+    let Some(server) = private_server(MySql::NO_FLUSH) else {
+        return;
+    };
+    let sandbox = Sandbox::on(&server);
+    let read_generation = async || {
+        let _backend = sandbox.backend().await;
+        sandbox.number("SELECT generation FROM $_identity").await
+    };
+    let mut previous = read_generation().await;
+    for restart in 1..=4 {
+        server.crash().unwrap();
+        server.start_again().unwrap();
+        let generation = read_generation().await;
+        assert!(generation > previous, "restart {restart} went unnoticed");
+        previous = generation;
+    }
 }
 
 /// R3: moving the stored times forward is equivalent to setting the clock back.

@@ -154,10 +154,6 @@ async fn a_real_crash_has_a_short_quarantine_and_lagging_replicas_are_reported()
     let rival = promise(&sandbox).await;
     let holder = sandbox.locks().await;
     let (held, token) = take(&holder, "k").await;
-    // Start times have a resolution of one second.
-    let now = sandbox.number("SELECT CAST(UNIX_TIMESTAMP() AS SIGNED)").await;
-    let has_passed = format!("SELECT UNIX_TIMESTAMP() > {now}");
-    sandbox.until_number(&has_passed, 1).await;
     server.crash().unwrap();
     server.start_again().unwrap();
     until_granted(&rival, "other").await;
