@@ -312,27 +312,63 @@ begin
     return total;
 end $$;
 
--- Returns the position just before the first row stored at or after `since`. This is used to resume
--- from a cursor that was issued before the log was replaced (U15).
-create or replace function {schema}.log_rewind(wanted uuid[], since bigint)
-returns table (xid text, id bigint, numbers bigint[]) language plpgsql volatile as $$
+-- Translates a watermark position from a log that has been replaced (U15). `stored_at` is the time
+-- of the position's row, in milliseconds. If that row is gone, later rows can sort before it, so
+-- this goes back to the first row stored at or after `since`.
+create or replace function {schema}.log_resume(
+    wanted uuid[], after_xid xid8, after_id bigint, stored_at bigint, since bigint
+)
+returns table (xid text, id bigint) language plpgsql volatile set enable_seqscan = off
+set jit = off set plan_cache_mode = force_generic_plan as $$
 #variable_conflict use_column
 declare
-    moment timestamptz := to_timestamp(since / 1000.0);
+    -- Read this first, so that any transaction that the queries below can't see is at or above it.
+    horizon constant xid8 := pg_snapshot_xmin(pg_current_snapshot());
+    -- Both IDs can be issued again, so compare the time too. A row that was copied into a server
+    -- with lower transaction IDs doesn't count, because that server may have written below it.
+    has_survived constant boolean := exists (
+        select from {schema}.log
+        where log.topic = any (wanted) and log.xid = after_xid and log.id = after_id
+            and floor(extract(epoch from log.at) * 1000) = stored_at
+            and age(log.xmin) <= age(log.xid::xid));
 begin
     return query
-        select coalesce(before.xid, '0'::xid8)::text, coalesce(before.id, 0), (
-            select array_agg(coalesce((
-                select min(log.number) - 1 from {schema}.log
-                    where log.topic = one.topic and log.at >= moment
-            ), known.last, 0) order by one.place)
-            from unnest(wanted) with ordinality as one (topic, place)
-            left join {schema}.log_counter as known on known.topic = one.topic)
-        from (select) as here left join lateral (
-            select first.xid, first.id - 1 as id from {schema}.log as first
-            where first.topic = any (wanted) and first.at >= moment
-            order by first.xid, first.id limit 1
-        ) as before on true;
+        select lowest.xid::text, lowest.id from (
+            values (after_xid, after_id), (horizon, 0)
+            union all
+            select first.xid, first.id - 1 from unnest(wanted) as one (topic) cross join lateral (
+                select log.xid, log.id from {schema}.log
+                where not has_survived and log.topic = one.topic
+                    and log.at >= to_timestamp(since / 1000.0)
+                order by log.xid, log.id limit 1
+            ) as first
+        ) as lowest (xid, id) order by lowest.xid, lowest.id limit 1;
+end $$;
+
+-- The counter mode version of `log_resume`. With several topics, `stored_at` only identifies one
+-- topic's row, so they are always rewound.
+create or replace function {schema}.log_resume_numbers(
+    wanted uuid[], after bigint[], stored_at bigint, since bigint
+)
+returns bigint[] language plpgsql volatile set enable_seqscan = off set jit = off
+set plan_cache_mode = force_generic_plan as $$
+begin
+    if cardinality(wanted) = 1 and exists (
+        select from {schema}.log where log.topic = wanted[1] and log.number = after[1]
+            and floor(extract(epoch from log.at) * 1000) = stored_at
+    ) then
+        return after;
+    end if;
+    return array(
+        select coalesce(
+            -- Start right before a stored row, because the reset's gap covers deleted ones.
+            (select min(log.number) - 1 from {schema}.log where log.topic = one.topic
+                and log.number is not null
+                and (log.number > one.last_read or log.at >= to_timestamp(since / 1000.0))),
+            (select known.last from {schema}.log_counter as known where known.topic = one.topic),
+            0)
+        from unnest(wanted, after) with ordinality as one (topic, last_read, place)
+        order by one.place);
 end $$;
 
 -- Describes the session or prepared transaction that is holding back the watermark (U16).

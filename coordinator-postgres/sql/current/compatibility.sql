@@ -83,6 +83,36 @@ begin
 end $$;
 
 --
+-- Called by version 1 to 6 clients
+--
+
+-- Returns the position just before the first row stored at or after `since`, but no later than the
+-- oldest open transaction (U15). These clients don't pass their old position, so without such a row,
+-- only the start of the log is safe.
+create or replace function {schema}.log_rewind(wanted uuid[], since bigint)
+returns table (xid text, id bigint, numbers bigint[]) language plpgsql volatile as $$
+#variable_conflict use_column
+declare
+    moment timestamptz := to_timestamp(since / 1000.0);
+    horizon constant xid8 := pg_snapshot_xmin(pg_current_snapshot());
+begin
+    return query
+        select least(coalesce(before.xid, '0'::xid8), horizon)::text,
+            case when before.xid < horizon then before.id else 0 end, (
+            select array_agg(coalesce((
+                select min(log.number) - 1 from {schema}.log
+                    where log.topic = one.topic and log.at >= moment
+            ), known.last, 0) order by one.place)
+            from unnest(wanted) with ordinality as one (topic, place)
+            left join {schema}.log_counter as known on known.topic = one.topic)
+        from (select) as here left join lateral (
+            select first.xid, first.id - 1 as id from {schema}.log as first
+            where first.topic = any (wanted) and first.at >= moment
+            order by first.xid, first.id limit 1
+        ) as before on true;
+end $$;
+
+--
 -- Called by version 3 to 5 clients
 --
 

@@ -2,7 +2,7 @@
 
 /// The schema version this build requires. Newer versions also work because migrations are
 /// additive.
-pub(crate) const VERSION: i32 = 6;
+pub(crate) const VERSION: i32 = 7;
 
 #[rustfmt::skip]
 pub(super) const STEPS: &[super::Step] = &[
@@ -66,5 +66,9 @@ pub(super) const STEPS: &[super::Step] = &[
     (6, &[
         include_str!("../../sql/0006/50_functions.generated.sql"),
         include_str!("../../sql/0006/90_privileges.generated.sql"),
+    ]),
+    (7, &[
+        include_str!("../../sql/0007/50_functions.generated.sql"),
+        include_str!("../../sql/0007/90_privileges.generated.sql"),
     ]),
 ];

@@ -119,7 +119,7 @@ fn log_row(row: &Row, log_topics: &LogTopics) -> Result<Option<LogRow>, QueryErr
 }
 
 /// Parses a transaction ID, which the server sends as text.
-fn parse_xid(digits: &str) -> u64 {
+pub(super) fn parse_xid(digits: &str) -> u64 {
     digits.parse().unwrap_or(0)
 }
 

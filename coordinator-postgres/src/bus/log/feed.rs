@@ -16,6 +16,7 @@ use tokio::time::sleep_until;
 
 use super::Log;
 use super::batch::{Floor, LogBatch, LogRow};
+use super::cursor::LogIdentity;
 use super::position::LogPosition;
 use super::read_state::ReadState;
 use super::reads::PendingRead;
@@ -27,9 +28,6 @@ use crate::notifier::NotificationKind;
 use crate::store_error::StoreError;
 use polling::{PendingRows, PollSchedule, StallDetector};
 
-/// How far to rewind after the log has been replaced (U15).
-const REWIND_MS: i64 = 60_000;
-
 /// How often the log is polled even without notifications (U13).
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,6 +36,8 @@ pub(in crate::bus) struct LogFeed {
     log: Arc<Log>,
     state: ReadState,
     repeats: Repeats,
+    /// The new log whose gap has been reported, until the feed has resumed in it.
+    reported_log: Option<LogIdentity>,
     ready: VecDeque<FeedEvent>,
     next: NextStep,
     schedule: PollSchedule,
@@ -53,7 +53,7 @@ enum NextStep {
     Poll,
     Batch(PendingRead),
     /// Find where to resume in a new log (U15).
-    Rewind(JoinHandle<Result<ReadState, StoreError>>),
+    Resume(JoinHandle<Result<ReadState, StoreError>>),
 }
 
 impl LogFeed {
@@ -65,6 +65,7 @@ impl LogFeed {
             log,
             state,
             repeats: Repeats::default(),
+            reported_log: None,
             ready: VecDeque::new(),
             next: NextStep::Poll,
             schedule: PollSchedule::starting_now(live.connections.listener().is_some()),
@@ -114,12 +115,13 @@ impl LogFeed {
                     Err(error) => self.failed(&error),
                 }
             }
-            NextStep::Rewind(task) => {
-                let rewound = task.await;
+            NextStep::Resume(task) => {
+                let resumed = task.await;
                 self.next = NextStep::Poll;
-                match rewound.map_err(StoreError::unavailable).flatten() {
-                    Ok(rewound) => {
-                        self.state = ReadState { timestamp: self.state.timestamp, ..rewound };
+                match resumed.map_err(StoreError::unavailable).flatten() {
+                    Ok(state) => {
+                        self.state = state;
+                        self.reported_log = None;
                         self.schedule.poll_now();
                     }
                     Err(error) => self.failed(&error),
@@ -135,7 +137,7 @@ impl LogFeed {
 
     fn process_batch(&mut self, batch: &LogBatch, is_shared: bool) {
         if self.state.identity != batch.identity {
-            return self.rewind();
+            return self.switch_to(batch.identity);
         }
         for (topic_index, floor) in &batch.floors {
             self.report_floor(*topic_index, *floor);
@@ -183,7 +185,7 @@ impl LogFeed {
             (LogPosition::Numbers(_), None) => return,
         }
         self.state.timestamp = row.timestamp;
-        if self.state.skips(row.xid) || !self.repeats.is_new(&row.frame) {
+        if self.state.skips(row) || !self.repeats.is_new(&row.frame) {
             return;
         }
         let frame = row.frame.clone();
@@ -226,20 +228,16 @@ impl LogFeed {
         self.ready.push_back(FeedEvent::Gap(gap));
     }
 
-    /// Switches to a new log (U15). The new log may be missing some of the old log's messages and
-    /// contain others that were already delivered, so this rereads the last minute and skips
-    /// duplicates.
-    fn rewind(&mut self) {
-        self.ready.push_back(FeedEvent::Gap(Gap::new(GapCause::LogReset)));
+    /// Switches to a new log (U15), which may be missing some of the old log's messages. If the
+    /// feed has to rewind, `repeats` drops the messages that it has already delivered.
+    fn switch_to(&mut self, identity: LogIdentity) {
+        if self.reported_log.replace(identity) != Some(identity) {
+            self.ready.push_back(FeedEvent::Gap(Gap::new(GapCause::LogReset)));
+        }
         let log = self.log.clone();
-        let connections = self.live.connections.clone();
-        let log_topics = self.state.log_topics.clone();
-        let since = self.state.timestamp.saturating_sub(REWIND_MS);
-        let task = self
-            .log
-            .runtime
-            .spawn(async move { log.rewind(&connections, log_topics, since).await });
-        self.next = NextStep::Rewind(task);
+        let state = self.state.clone();
+        self.next =
+            NextStep::Resume(self.log.runtime.spawn(async move { log.resume(state).await }));
     }
 }
 

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use coordinator_core::{Cursor, Topic};
+use tokio::time::Instant;
 
-use super::batch::Floors;
+use super::batch::{Floors, LogRow};
 use super::cursor::{self, LogIdentity};
 use super::position::{LogPosition, LogTopics, Snapshot};
+use crate::store_error::milliseconds;
 
 #[derive(Debug, Clone)]
 pub(in crate::bus) struct ReadState {
@@ -17,7 +19,7 @@ pub(in crate::bus) struct ReadState {
     /// The server timestamp of the last row read, in milliseconds.
     pub(super) timestamp: i64,
     /// Transactions that committed before the subscription started. Their messages are skipped.
-    pub(super) already_committed: Option<Snapshot>,
+    pub(super) already_committed: Option<AlreadyCommitted>,
     /// In watermark mode, the floors that need no gap because they were already reported or predate
     /// the subscription. `position` can't move there, since messages may remain below a floor.
     pub(super) known_floors: Floors,
@@ -32,23 +34,28 @@ impl ReadState {
         timestamp: i64,
         identity: LogIdentity,
     ) -> Self {
-        let already_committed = Snapshot::parse(snapshot);
+        let snapshot = Snapshot::parse(snapshot);
         Self {
             log_topics: LogTopics::new(topics),
             position: LogPosition::Watermark {
-                xid: already_committed.xmin().saturating_sub(1),
+                xid: snapshot.xmin().saturating_sub(1),
                 id: i64::MAX,
             },
             identity,
             timestamp,
-            already_committed: Some(already_committed),
+            already_committed: Some(AlreadyCommitted {
+                snapshot,
+                taken_at: timestamp,
+                received_at: Instant::now(),
+                stored_by: i64::MAX,
+            }),
             known_floors: Floors::new(),
         }
     }
 
-    /// Returns whether the transaction committed before the subscription started.
-    pub(super) fn skips(&self, xid: u64) -> bool {
-        self.already_committed.as_ref().is_some_and(|snapshot| snapshot.is_visible(xid))
+    /// Returns whether the row was committed before the subscription started.
+    pub(super) fn skips(&self, row: &LogRow) -> bool {
+        self.already_committed.as_ref().is_some_and(|start| start.includes(row))
     }
 
     /// Returns the known floors that are ahead of `position`.
@@ -60,5 +67,30 @@ impl ReadState {
 
     pub(super) fn cursor(&self, position: &LogPosition) -> Cursor {
         cursor::write(self.identity, self.timestamp, position, &self.log_topics)
+    }
+}
+
+/// Identifies the rows that were committed when a subscription started (U17).
+#[derive(Debug, Clone)]
+pub(super) struct AlreadyCommitted {
+    snapshot: Snapshot,
+    /// The server time of the snapshot, in milliseconds.
+    taken_at: i64,
+    received_at: Instant,
+    /// The latest timestamp that such a row can have. Unlimited until the log is replaced.
+    stored_by: i64,
+}
+
+impl AlreadyCommitted {
+    fn includes(&self, row: &LogRow) -> bool {
+        self.snapshot.is_visible(row.xid) && row.timestamp <= self.stored_by
+    }
+
+    /// A new server can issue the snapshot's transaction IDs again, so only the time tells its rows
+    /// from the old ones. Its clock may be behind, so this also works out the start by that clock,
+    /// which read `server_time` just after `requested_at`.
+    pub(super) fn log_replaced(&mut self, server_time: i64, requested_at: Instant) {
+        let elapsed = milliseconds(requested_at.duration_since(self.received_at));
+        self.stored_by = self.stored_by.min(self.taken_at).min(server_time - elapsed);
     }
 }

@@ -4,9 +4,10 @@ use std::iter::zip;
 use std::sync::Arc;
 
 use coordinator_core::Topic;
+use tokio::time::Instant;
 
 use super::Log;
-use super::batch::{Floor, Floors, LogBatch};
+use super::batch::{Floor, Floors, LogBatch, parse_xid};
 use super::cursor::LogIdentity;
 use super::position::{LogPosition, LogTopics};
 use super::read_state::ReadState;
@@ -19,6 +20,9 @@ use crate::store_error::StoreError;
 pub(super) const MAX_ROWS: i32 = 1_000;
 pub(super) const MAX_BYTES: i64 = 1024 * 1024;
 
+/// How far to rewind in a new log that lacks the last row read (U15).
+const REWIND_MS: i64 = 60_000;
+
 const COLUMNS: &str = "identity, snapshot, floor_xid, floor_id, waiting, \
     pg_catalog.uuid_send(topic), xid, id, number, at, origin, pg_catalog.uuid_send(instance), \
     stream, sequence, age, beacon, payload";
@@ -27,7 +31,9 @@ const READ: &str = "{schema}.log_read($1::text[]::uuid[], $2, $3::text::xid8, $4
 const READ_NUMBERS: &str = "{schema}.log_read_numbers($1::text[]::uuid[], $2, $3, $4, $5)";
 const HEAD: &str = "select identity, snapshot, numbers, {schema}.wall() \
     from {schema}.log_here($1::text[]::uuid[], $2)";
-const REWIND: &str = "select xid, id, numbers from {schema}.log_rewind($1::text[]::uuid[], $2)";
+const RESUME: &str = "select xid, id \
+    from {schema}.log_resume($1::text[]::uuid[], $2::text::xid8, $3, $4, $5)";
+const RESUME_NUMBERS: &str = "select {schema}.log_resume_numbers($1::text[]::uuid[], $2, $3, $4)";
 /// Returns the log's identity and each topic's floor, which is zero if nothing was deleted.
 const FLOORS: &str = "select {schema}.log_identity(),
         array_agg(coalesce(known.xid::text::bigint, 0) order by one.place),
@@ -122,28 +128,42 @@ impl Log {
         let timestamp = row.try_get(3)?;
         let mut state = ReadState::after_snapshot(topics, row.try_get(1)?, timestamp, identity);
         if uses_counter {
-            state.position = numbers(&row)?;
-            state.already_committed = None;
+            let numbers: Option<Vec<i64>> = row.try_get(2)?;
+            state.position = LogPosition::Numbers(numbers.unwrap_or_default());
         }
         Ok(state)
     }
 
-    /// Returns a state positioned just before the first row stored at or after `since` (U15).
-    pub(super) async fn rewind(
-        &self,
-        connections: &Connections,
-        log_topics: Arc<LogTopics>,
-        since: i64,
-    ) -> Result<ReadState, StoreError> {
-        let mut state = self.oldest(connections, log_topics).await?;
-        let row = self.row(REWIND, &[&state.log_topics.ids(), &since]).await?;
-        state.position = match self.cursors {
-            Cursors::Watermark => LogPosition::Watermark {
-                xid: row.try_get::<&str>(0)?.parse().unwrap_or(0),
-                id: row.try_get(1)?,
-            },
-            Cursors::Counter => numbers(&row)?,
+    /// Translates a state to the log that has replaced its own (U15). Everything is read in one
+    /// statement, because two connections can lead to different servers during a failover.
+    pub(super) async fn resume(&self, mut state: ReadState) -> Result<ReadState, StoreError> {
+        let ids = state.log_topics.ids();
+        let stored_at = state.timestamp;
+        let since = stored_at.saturating_sub(REWIND_MS);
+        let (resume, params): (_, &[&dyn PortableParam]) = match &state.position {
+            LogPosition::Watermark { xid, id } => {
+                (RESUME, &[&ids, &xid.to_string(), id, &stored_at, &since])
+            }
+            LogPosition::Numbers(numbers) => (RESUME_NUMBERS, &[&ids, numbers, &stored_at, &since]),
         };
+        let statement = format!(
+            "select here.*, {{schema}}.wall(), resumed.* from ({FLOORS}) as here, ({resume}) as resumed"
+        );
+        let requested_at = Instant::now();
+        let row = self.row(&statement, params).await?;
+
+        state.identity = LogIdentity::of(row.try_get(0)?);
+        if let Some(start) = &mut state.already_committed {
+            start.log_replaced(row.try_get(3)?, requested_at);
+        }
+        match &mut state.position {
+            LogPosition::Watermark { xid, id } => {
+                *xid = parse_xid(row.try_get(4)?);
+                *id = row.try_get(5)?;
+                state.known_floors = floors(&row)?;
+            }
+            LogPosition::Numbers(numbers) => *numbers = row.try_get(4)?,
+        }
         Ok(state)
     }
 
@@ -156,12 +176,6 @@ impl Log {
         let rows = self.pool.rows(statement, params).await?;
         rows.into_iter().next().ok_or_else(no_rows)
     }
-}
-
-/// Reads each topic's last message number from a [`HEAD`] or [`REWIND`] row.
-fn numbers(row: &Row) -> Result<LogPosition, QueryError> {
-    let numbers: Option<Vec<i64>> = row.try_get(2)?;
-    Ok(LogPosition::Numbers(numbers.unwrap_or_default()))
 }
 
 /// Reads each topic's floor from a [`FLOORS`] row.

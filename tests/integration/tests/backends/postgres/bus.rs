@@ -3,6 +3,7 @@
 mod channels;
 mod commits;
 mod disconnects;
+mod failovers;
 mod from_sql;
 mod gaps;
 mod kit;

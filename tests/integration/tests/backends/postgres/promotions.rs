@@ -20,9 +20,9 @@ use crate::postgres::waits::{until, until_rows};
 
 const MAX_TTL: Duration = Duration::from_hours(1);
 
-struct Cluster {
-    primary: Postgres,
-    standby: Postgres,
+pub(super) struct Cluster {
+    pub(super) primary: Postgres,
+    pub(super) standby: Postgres,
     replication: Proxy,
 }
 
@@ -35,7 +35,7 @@ struct Holder {
 }
 
 impl Cluster {
-    async fn start() -> Option<Self> {
+    pub(super) async fn start() -> Option<Self> {
         let primary = Postgres::start(&[]).await.expect("no primary")?;
         let replication = Proxy::to(primary.address()).expect("no proxy");
         let standby = Postgres::standby_of(&primary, replication.port(), &[]).await;
@@ -62,7 +62,7 @@ impl Cluster {
     }
 
     /// Waits for the standby to catch up, and then stops replication.
-    async fn stop_replication(&self) {
+    pub(super) async fn stop_replication(&self) {
         let primary = client(&self.primary.url()).await;
         let flush = "set synchronous_commit = on; create table flushed ()";
         primary.batch_execute(flush).await.expect("cannot write");
@@ -72,14 +72,14 @@ impl Cluster {
     }
 
     /// Promotes the standby, and advances its WAL beyond any lost writes.
-    async fn promote(&self) -> Client {
+    pub(super) async fn promote(&self) -> Client {
         self.standby.promote().await.expect("cannot promote");
         let admin = client(&self.standby.url()).await;
         run(&admin, "create table later as select generate_series(1, 20000)").await;
         admin
     }
 
-    async fn redirect(&self, address: &Proxy) {
+    pub(super) async fn redirect(&self, address: &Proxy) {
         address.lead_to(self.standby.address());
         address.reset_all().await;
     }

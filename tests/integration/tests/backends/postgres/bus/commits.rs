@@ -370,10 +370,10 @@ async fn until(client: &Client, rows: &str, wanted: i64) {
     }
 }
 
-/// U15: if the log is replaced, subscribers get a gap followed by a replay of the log's last
-/// minute. The replay skips messages that were already delivered.
+/// U15: if the log is replaced, subscribers get a gap, and continue after the last message that they
+/// read.
 #[tokio::test]
-async fn a_replaced_log_is_reported_and_rewound() {
+async fn a_replaced_log_is_reported_and_resumed() {
     for cursors in MODES {
         let Some(kit) = Kit::durable(cursors) else {
             return;
@@ -395,7 +395,7 @@ async fn a_replaced_log_is_reported_and_rewound() {
         let mut again = subscribe(&bus, "news", Start::After(cursor)).await;
         let FeedEvent::Gap(gap) = again.event().await else { panic!("expected a gap") };
         assert_eq!(gap.cause, GapCause::LogReset);
-        for expected in ["one", "two", "three"] {
+        for expected in ["two", "three"] {
             assert_eq!(text(&again.frame().await), expected);
         }
     }

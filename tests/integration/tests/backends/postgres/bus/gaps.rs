@@ -2,7 +2,7 @@
 //!
 //! A feed only reads the log while it is polled, so a test can delete messages ahead of it.
 
-use coordinator_core::{FeedEvent, Gap, GapCause, Start, Topic};
+use coordinator_core::{Cursor, FeedEvent, Gap, GapCause, Start, Topic};
 use coordinator_harness::{Postgres, Schema};
 use coordinator_postgres::{Cursors, Spill};
 use tokio::time::timeout;
@@ -273,13 +273,31 @@ async fn a_message_below_the_floor_is_still_delivered() {
 /// U15: the reset already covers whatever was deleted from the new log.
 #[tokio::test]
 async fn a_rewind_ignores_earlier_deletions() {
+    for cursors in MODES {
+        let Some(mut log) = Log::start(cursors).await else { return };
+        let mut feed = log.subscribe(&[NEWS], Start::Now).await;
+        log.publish_and_delete(NEWS, 1).await;
+        log.publish(NEWS, "kept").await;
+        log.execute(REPLACE_LOG).await;
+        assert_eq!(feed.event().await, FeedEvent::Gap(Gap::new(GapCause::LogReset)));
+        assert_eq!(text(&feed.frame().await), "kept");
+    }
+}
+
+/// U15: a server that received a copy of the cursor's row has since written below it.
+#[tokio::test]
+async fn a_cursor_whose_row_was_copied_from_another_server_is_rewound() {
     let Some(mut log) = Log::start(Cursors::Watermark).await else { return };
-    log.publish_and_delete(NEWS, 1).await;
-    log.publish(NEWS, "kept").await;
-    // Without a recent message, the feed rewinds to the start of the log.
-    log.execute("update {schema}.log set at = at - interval '10 minutes'").await;
-    let mut feed = log.subscribe(&[NEWS], Start::Now).await;
-    log.execute(REPLACE_LOG).await;
+    log.publish(NEWS, "copied").await;
+    log.execute("update {schema}.log set xid = (xid::text::bigint + 50)::text::xid8").await;
+    log.publish(NEWS, "below").await;
+    log.execute(&"begin; select pg_current_xact_id(); commit;".repeat(50)).await;
+    let row = "select floor(extract(epoch from at) * 1000) || '.' || xid || '.' || id \
+        from {schema}.log where payload = 'copied'";
+    let position: String = log.client.query_one(&log.kit.sql(row), &[]).await.unwrap().get(0);
+
+    let cursor = Cursor::new(format!("w1.0000000000000000.{position}"));
+    let mut feed = log.subscribe(&[NEWS], Start::After(cursor)).await;
     assert_eq!(feed.event().await, FeedEvent::Gap(Gap::new(GapCause::LogReset)));
-    assert_eq!(text(&feed.frame().await), "kept");
+    assert_eq!(text(&feed.frame().await), "below");
 }
