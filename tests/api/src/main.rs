@@ -144,6 +144,11 @@ mod tests {
     }
 
     #[test]
+    fn a_break_of_an_item_that_0_1_5_added_is_reported() {
+        assert_break_is_reported(["ce084ac7", "cd0929e0"], "ScheduleSet", "keep_removed");
+    }
+
+    #[test]
     fn an_ambiguous_impl_must_be_accepted_for_the_newest_release_only() {
         let releases = tempfile::tempdir().unwrap();
         let releases = releases.path();
