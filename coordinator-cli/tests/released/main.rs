@@ -14,7 +14,7 @@
 //! | `environment.txt` | Variables that the CLI reads or passes to programs | A SQLite fleet |
 //! | `json.txt` | JSON paths, types and enum values | A SQLite fleet |
 //! | `serve.txt` | Routes, status codes, content types, metrics and labels | A SQLite fleet |
-//! | `checkpoints.txt`, `controls.txt`, `failures.txt`, `items.txt`, `schedules.txt` | The exit codes, JSON, routes and metrics of one feature | A SQLite fleet |
+//! | `checkpoints.txt`, `controls.txt`, `failures.txt`, `items.txt`, `schedules.txt`, `schedule-sets.txt` | The exit codes, JSON, routes and metrics of one feature | A SQLite fleet |
 //! | `*store.txt` | The store's settings and quarantine | A SQLite fleet, and Redis for the lossless promise |
 //! | `export.txt`, `moving.txt` | An export's records, and the exit codes and JSON of `export`, `import`, `move` and `unmark` | SQLite files |
 //! | `jobs.txt` | Probes, alerts, stored output, cancellation, rejected reloads, retired jobs and the hashes in a job's origin | `cron` on SQLite |
@@ -47,6 +47,7 @@ mod library_metrics;
 mod log;
 mod moving;
 mod placement;
+mod schedule_sets;
 mod schedules;
 mod serve;
 mod store;
@@ -107,6 +108,11 @@ async fn item_commands_are_kept() {
 #[tokio::test]
 async fn schedule_commands_are_kept() {
     facts::check("schedules", &schedules::observe(&Fleet::new()).await);
+}
+
+#[tokio::test]
+async fn the_reports_of_schedule_sets_are_kept() {
+    facts::check("schedule-sets", &schedule_sets::observe(&Fleet::new()).await);
 }
 
 #[tokio::test]
@@ -232,6 +238,20 @@ async fn a_changed_result_and_a_removed_flag_of_0_1_4_are_detected() {
             "coordinator import shop.jsonl --backend sqlite:renamed.db --group other --rename: 0",
             r#"move --dry-run $.result: "movable""#
         ]
+    );
+}
+
+#[tokio::test]
+async fn a_renamed_value_of_0_1_5_is_detected() {
+    let fleet = Fleet::wrapped(
+        r#"case "$*" in
+            "status --json") "$REAL" "$@" | sed 's/"kind":"invalid"/"kind":"broken"/' ;;
+            *) exec "$REAL" "$@" ;;
+        esac"#,
+    );
+    assert_eq!(
+        facts::missing("schedule-sets", &schedule_sets::observe(&fleet).await),
+        [r#"status $.failures[].kind: "invalid""#]
     );
 }
 

@@ -30,6 +30,11 @@ const IMPORTS: &[&str] = &[
     "import shop.jsonl",
     "import shop.jsonl --backend sqlite:renamed.db --group other",
     "import shop.jsonl --backend sqlite:renamed.db --group other --rename",
+    "import shop.jsonl --backend sqlite:restored.db --replace",
+    "import shop.jsonl --backend sqlite:restored.db --force",
+    "export nothing.jsonl --group empty",
+    "import nothing.jsonl --backend sqlite:restored.db --rename --replace",
+    "import nothing.jsonl --backend sqlite:renamed.db --group other --rename --replace --force",
 ];
 
 /// These run in order, before the group moves.
@@ -39,6 +44,7 @@ const BEFORE_THE_MOVE: &[&str] = &[
     "move",
     "move sqlite:no-such-folder/fleet.db",
     "move sqlite:restored.db",
+    "move sqlite:restored.db --replace --dry-run",
     "move sqlite:new.db --group empty",
     "move sqlite:new.db --group empty --force",
 ];
@@ -47,6 +53,11 @@ const BEFORE_THE_MOVE: &[&str] = &[
 const AFTER_THE_MOVE: &[&str] = &[
     "doctor",
     "status",
+    "export shop.jsonl",
+    "export outdated.jsonl",
+    "import shop.jsonl --replace",
+    "unmark --force",
+    "move sqlite:new.db --replace",
     // With a short TTL, `exec` could give up on reading the mark.
     "store max-ttl 30s --backend sqlite:fleet.db",
     "exec --ttl 30s --lock moved --backend sqlite:fleet.db -- true",
