@@ -58,6 +58,11 @@ const BREAKS_SINCE_0_1_4 = {
   'renamed option': [/\bfireSchedules\b/g, 'fire', /TestOptions\.fireSchedules: was removed/],
   'narrowed field': [/ \| number \| bigint;/g, ' | number;', /ScheduleRow\.name: .*bigint/],
 }
+/** These only affect what 0.1.5 added. */
+const BREAKS_SINCE_0_1_5 = {
+  'renamed method': [/\bwaitForRows\b/g, 'nextRows', /Lease\.waitForRows: was removed/],
+  'renamed option': [/\bkeepRemoved\b/g, 'keepFor', /ScheduleSetOptions\.keepRemoved: was removed/],
+}
 /** Only the call forms depend on this: the type of `load()` without a type argument. */
 const CHANGED_DEFAULT_TYPE = [/ load<T = unknown>/g, ' load<T = string>']
 
@@ -104,12 +109,12 @@ test('planted breaks are reported, and compatible changes are accepted', SLOW, a
   const all = [...recordings(), join(releases, 'next/node')]
 
   // Checking the breaks one at a time would be slow.
-  const breaks = [BREAKS, BREAKS_SINCE_0_1_3, BREAKS_SINCE_0_1_4]
+  const breaks = [BREAKS, BREAKS_SINCE_0_1_3, BREAKS_SINCE_0_1_4, BREAKS_SINCE_0_1_5]
   const broken = editedPackage(t, [...breaks.flatMap(Object.values), CHANGED_DEFAULT_TYPE])
   const report = (await check(broken, all)).join('\n')
   for (const release of all.map(releaseOf)) {
-    const older = { '39d64bfd': [BREAKS], '0ddda720': [BREAKS, BREAKS_SINCE_0_1_3] }
-    for (const [name, [, , expected]] of (older[release] ?? breaks).flatMap(Object.entries)) {
+    const tables = breaks.slice(0, { '39d64bfd': 1, '0ddda720': 2, ce084ac7: 3 }[release])
+    for (const [name, [, , expected]] of tables.flatMap(Object.entries)) {
       const line = new RegExp(`^${release}: ${expected.source}`, 'm')
       assert.match(report, line, `${name} wasn't reported for ${release}:\n${report}`)
     }

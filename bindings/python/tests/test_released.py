@@ -50,6 +50,11 @@ BREAKS_SINCE_0_1_4 = {
     "removed method": (r"def remove_schedule\(self", "def _remove(self", r"remove_schedule: was r"),
     "renamed parameter": (r"\brows\b", "source", r"Node\.schedules: .*rows"),
 }
+# These only affect what 0.1.5 added.
+BREAKS_SINCE_0_1_5 = {
+    "removed method": (r"def wait_for_rows\(", "def _wait(", r"Shard\.wait_for_rows: was removed"),
+    "renamed option": (r"\bkeep_removed\b", "keep_for", r"Node\.schedules: .*keep_removed"),
+}
 # Only the call forms depend on this.
 INVARIANT_LOCK = (r", covariant=True", "")
 
@@ -113,7 +118,8 @@ def check_edited(tool, next_release, tmp_path_factory):
 @pytest.fixture(scope="module")
 def report(check_edited):
     """The report on a package with all the breaks. Checking them one at a time would be slow."""
-    breaks = [*BREAKS.values(), *BREAKS_SINCE_0_1_3.values(), *BREAKS_SINCE_0_1_4.values()]
+    tables = [BREAKS, BREAKS_SINCE_0_1_3, BREAKS_SINCE_0_1_4, BREAKS_SINCE_0_1_5]
+    breaks = [edit for table in tables for edit in table.values()]
     result = check_edited([*(edit[:2] for edit in breaks), INVARIANT_LOCK])
     assert result.returncode == 1
     return result.stdout
@@ -149,6 +155,7 @@ def test_a_planted_break_is_reported(report, next_release, name):
         for previous, release, breaks in [
             ("39d64bfd", "0ddda720", BREAKS_SINCE_0_1_3),
             ("0ddda720", "ce084ac7", BREAKS_SINCE_0_1_4),
+            ("ce084ac7", "cd0929e0", BREAKS_SINCE_0_1_5),
         ]
         for name, (_, _, expected) in breaks.items()
     ],
