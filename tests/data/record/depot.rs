@@ -13,7 +13,7 @@ use crate::inventory::{DEPOT, depot};
 use crate::{LONG_TTL, NODE_TTL, Result, moves, until_listed};
 
 /// Makes a job run only on request.
-const RARELY: &str = "0 3 29 2 *";
+pub(crate) const RARELY: &str = "0 3 29 2 *";
 
 /// Creates the store with a lower `max_ttl` than the one in `url`, moves groups, and then raises it.
 pub(crate) async fn create_store(url: &str, exports: &Path) -> Result {

@@ -12,6 +12,7 @@ mod moves;
 mod office;
 mod plant;
 mod stores;
+mod studio;
 
 use std::collections::BTreeMap;
 use std::mem::forget;
@@ -58,6 +59,7 @@ fn main() -> Result {
 async fn run_nodes(url: &str) -> Result {
     let backend = connect(url).await?;
     office::write(&backend, url).await?;
+    studio::run_node(&backend).await?;
     depot::run_nodes(&backend).await?;
     plant::run_nodes(&backend).await?;
     let ann = start(&backend, SHOP, "ann").await?;
@@ -176,6 +178,7 @@ async fn write_rest(url: &str, exports: &Path) -> Result<Value> {
         "last_due_millis": last_run.due.as_millisecond(),
         "plant": plant,
         "depot": depot,
+        "studio": inventory::studio(&backend).await?,
         "groups": groups,
         "inventory": inventory,
         "recorded_at_micros": u64::try_from(UNIX_EPOCH.elapsed()?.as_micros())?,

@@ -5,12 +5,13 @@ use std::fs::File;
 use std::path::Path;
 
 use coordinator_core::Backend;
-use coordinator_node::export::{ExportFile, Step};
-use coordinator_node::{Node, Operator};
+use coordinator_node::export::{ExportFile, GroupState, Outcome, StateError, Step};
+use coordinator_node::{Node, Operator, ShardConfig};
 use tokio::sync::watch;
 
 use crate::inventory::{
-    DEPOT, FINISHED_MOVE, INTERRUPTED_MOVE, LOCATION, OFFICE, PLANT, RESTORED, SHOP, durable,
+    DEPOT, FINISHED_MOVE, HALF_REPLACED, INTERRUPTED_MOVE, LOCATION, OFFICE, PLANT, REPLACED,
+    RESTORED, SHOP, STUDIO, durable,
 };
 use crate::{Result, start, until_listed};
 
@@ -26,7 +27,7 @@ pub(crate) async fn write(backend: &Backend, exports: &Path) -> Result {
     let mut file = ExportFile::read(File::open(exports.join(format!("{original}.jsonl")))?)?;
     let restored = operator(backend, RESTORED).await?;
     restored.state().import(&mut file).await?;
-    Ok(())
+    replace_groups(backend, &mut file).await
 }
 
 /// Exports the remaining groups. Returns the inventory of each group that was exported or marked.
@@ -34,13 +35,13 @@ pub(crate) async fn write_rest(
     backend: &Backend,
     exports: &Path,
 ) -> Result<BTreeMap<&'static str, Vec<String>>> {
-    let exported = [SHOP, PLANT, DEPOT, OFFICE];
+    let exported = [SHOP, PLANT, DEPOT, OFFICE, STUDIO];
     for group in exported {
         export(backend, group, exports).await?;
     }
     let moved = [FINISHED_MOVE, INTERRUPTED_MOVE].map(<[_; 2]>::from);
     let mut inventories = BTreeMap::new();
-    for group in [&exported, moved.as_flattened(), &[RESTORED]].concat() {
+    for group in [&exported, moved.as_flattened(), &[RESTORED, REPLACED, HALF_REPLACED]].concat() {
         inventories.insert(group, durable(backend, group).await?);
     }
     Ok(inventories)
@@ -69,20 +70,49 @@ async fn finish_a_move(backend: &Backend) -> Result {
     Ok(())
 }
 
-/// Stops a move while it verifies its copy.
 async fn interrupt_a_move(backend: &Backend) -> Result {
     let source = operator(backend, INTERRUPTED_MOVE.0).await?;
     let target = operator(backend, INTERRUPTED_MOVE.1).await?;
+    interrupt(source.state(), async |state| state.move_to(&target, LOCATION).await).await
+}
+
+/// Overwrites two groups that have data of their own, and stops the second while it is verified.
+async fn replace_groups(backend: &Backend, file: &mut ExportFile) -> Result {
+    tokio::try_join!(use_a_group(backend, REPLACED), use_a_group(backend, HALF_REPLACED))?;
+    let replacing = async |group| -> Result<GroupState> {
+        Ok(operator(backend, group).await?.state().replace(true))
+    };
+    replacing(REPLACED).await?.import(file).await?;
+    interrupt(replacing(HALF_REPLACED).await?, async |state| state.import(file).await).await
+}
+
+/// Leaves a group with a position that no export has, which a replacement must erase.
+async fn use_a_group(backend: &Backend, group: &str) -> Result {
+    let node = Node::builder(group).backend(backend.clone()).member("ben").start().await?;
+    tokio::spawn(node.sharding(ShardConfig::new("drafts", 1)).run(async |shard| {
+        shard.load::<String>().await?;
+        shard.save("draft 9".to_owned()).await?;
+        shard.draining().await;
+        Ok(())
+    }));
+    until_listed(async || durable(backend, group).await, &["position [draft 9]"]).await?;
+    node.shutdown().await?;
+    run_and_stop(backend, group).await
+}
+
+/// Stops a move or an import while it verifies its copy.
+async fn interrupt(
+    state: GroupState,
+    copy: impl AsyncFnOnce(GroupState) -> std::result::Result<Outcome, StateError>,
+) -> Result {
     let (sender, mut steps) = watch::channel(Step::Confirming);
-    let state = source.state().on_progress(move |progress| {
+    let state = state.on_progress(move |progress| {
         sender.send_replace(progress.step);
     });
     tokio::select! {
         biased;
         _ = steps.wait_for(|step| *step == Step::Verifying) => Ok(()),
-        ended = state.move_to(&target, LOCATION) => {
-            Err(format!("the move wasn't interrupted: {ended:?}").into())
-        }
+        ended = copy(state) => Err(format!("the copy wasn't interrupted: {ended:?}").into()),
     }
 }
 

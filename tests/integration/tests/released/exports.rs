@@ -9,13 +9,14 @@ use serde_json::{Value, json};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::checks::{self, is_the_same, operator};
-use crate::inventory::{DEPOT, FINISHED_MOVE, OFFICE, PLANT, SHOP, depot_from_outside};
+use crate::inventory::{DEPOT, FINISHED_MOVE, OFFICE, PLANT, SHOP, STUDIO, depot_from_outside};
 use crate::items::the_items_resume_under_their_controls;
+use crate::kept_rows;
 use crate::recording::{Manifest, Recording, memory_store};
 use crate::scenarios::fails;
 
 /// The releases that can export.
-const RELEASES: [&str; 1] = ["ce084ac7"];
+const RELEASES: [&str; 2] = ["ce084ac7", "cd0929e0"];
 const STORES: [&str; 5] = ["kubernetes", "mysql", "postgres", "redis", "sqlite"];
 
 #[tokio::test(start_paused = true)]
@@ -30,7 +31,8 @@ async fn every_export_imports_without_loss() {
 async fn imports_without_loss(recording: &Recording) {
     let manifest = &recording.manifest;
     let backend = memory_store(manifest);
-    for group in [SHOP, PLANT, DEPOT, OFFICE, FINISHED_MOVE.0] {
+    let studio = manifest.studio.is_some().then_some(STUDIO);
+    for group in [SHOP, PLANT, DEPOT, OFFICE, FINISHED_MOVE.0].into_iter().chain(studio) {
         let file = recording.export(group);
         import(&backend, group, &file).await;
         checks::the_group_is_read_back(&backend, manifest, group).await;
@@ -74,6 +76,35 @@ async fn a_misread_export_fails_the_checks() {
     import(&backend, OFFICE, &with_valid_checksum(&file)).await;
     let check = every_field_is_exported_again(&backend, OFFICE, &file);
     fails(&["the import lost", "is_row"], check).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_row_comes_back_with_its_pause_and_history() {
+    let recording = Recording::of("cd0929e0", "sqlite");
+    let backend = memory_store(&recording.manifest);
+    import(&backend, STUDIO, &recording.export(STUDIO)).await;
+    kept_rows::the_studio_is_read_back(&backend, &recording.manifest).await;
+    kept_rows::the_row_comes_back(&backend).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_row_is_deleted_on_time() {
+    let recording = Recording::of("cd0929e0", "sqlite");
+    let backend = memory_store(&recording.manifest);
+    import(&backend, STUDIO, &recording.export(STUDIO)).await;
+    kept_rows::the_recorded_period_continues(&backend).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_misread_removal_time_fails_the_checks() {
+    let recording = Recording::of("cd0929e0", "sqlite");
+    let backend = memory_store(&recording.manifest);
+    let file = recording.export(STUDIO).replace("removed", "dropped");
+    import(&backend, STUDIO, &with_valid_checksum(&file)).await;
+    let check = kept_rows::the_studio_is_read_back(&backend, &recording.manifest);
+    fails(&["the inventory differs", "retired true"], check).await;
+    let check = kept_rows::the_recorded_period_continues(&backend);
+    fails(&["the row was kept for too long"], check).await;
 }
 
 async fn import(backend: &Backend, group: &str, file: &str) {

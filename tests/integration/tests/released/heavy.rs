@@ -40,6 +40,14 @@ macro_rules! recording {
 }
 
 #[cfg(feature = "kubernetes")]
+recording!(kubernetes_cd0929e0, "cd0929e0", super::kubernetes::Kubernetes);
+#[cfg(feature = "mysql")]
+recording!(mysql_cd0929e0, "cd0929e0", super::mysql::MySql);
+recording!(postgres_cd0929e0, "cd0929e0", super::postgres::Postgres);
+recording!(redis_cd0929e0, "cd0929e0", super::redis::Redis);
+recording!(sqlite_cd0929e0, "cd0929e0", super::sqlite::Sqlite);
+
+#[cfg(feature = "kubernetes")]
 recording!(kubernetes_ce084ac7, "ce084ac7", super::kubernetes::Kubernetes);
 #[cfg(feature = "mysql")]
 recording!(mysql_ce084ac7, "ce084ac7", super::mysql::MySql);

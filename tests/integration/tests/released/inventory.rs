@@ -29,6 +29,14 @@ pub(crate) const FINISHED_MOVE: (&str, &str) = ("moved-from", "moved-to");
 pub(crate) const INTERRUPTED_MOVE: (&str, &str) = ("moving-from", "moving-to");
 /// The group that was imported from an export of the finished move's source.
 pub(crate) const RESTORED: &str = "restored";
+/// The group whose schedule set has a kept row. It is empty before 0.1.5, as are the next two.
+pub(crate) const STUDIO: &str = "studio";
+/// The group whose data was replaced with an export of the finished move's source.
+pub(crate) const REPLACED: &str = "replaced";
+/// The same, but the replacement was interrupted.
+pub(crate) const HALF_REPLACED: &str = "replacing";
+/// The schedule of the row that has left the set in [`STUDIO`].
+pub(crate) const KEPT_ROW: &str = "digests/umbrella";
 /// Where the marks of both sources say that the group went.
 pub(crate) const LOCATION: &str = "the new cluster";
 /// Every item that has been in the item set `tenants`.
@@ -135,6 +143,15 @@ pub(crate) async fn depot(node: &Node, operator: &Operator) -> Lines {
     let moves = operator.history().await?.into_iter();
     let moves = moves.filter(|entry| !entry.items.is_empty());
     lines.extend(moves.map(|it| format!("move {} of {}: {:?}", it.token, it.name, it.items)));
+    Ok(lines)
+}
+
+/// Lists the invalid rows and the schedules of the group `studio`.
+pub(crate) async fn studio(backend: &Backend) -> Lines {
+    let operator = Node::builder(STUDIO).backend(backend.clone());
+    let operator = operator.operator().await?;
+    let mut lines = failures(&operator).await?;
+    lines.extend(job_reports(&operator).await?);
     Ok(lines)
 }
 

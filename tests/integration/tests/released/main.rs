@@ -1,6 +1,18 @@
 //! Checks that this build can open the data written by each release. `tests/data/README.md`
 //! explains how to add a recording.
 //!
+//! # 0.1.5 (`cd0929e0`)
+//!
+//! All five stores hold the data listed for 0.1.4, and also these groups:
+//!
+//! | group | contents |
+//! |---|---|
+//! | `studio` | The schedule set `digests`, as Rust stores it. One row is invalid, and its member has reported that. One ran, was paused, and is kept although it has left the set. Its request omits the empty fields. |
+//! | `replaced` | A group whose data was replaced with `moved-from`'s export. That erased the position in its keyspace `drafts`. |
+//! | `replacing` | The same for a replacement that was interrupted while it verified its copy |
+//!
+//! Each store also has an export file of `studio`.
+//!
 //! # 0.1.4 (`ce084ac7`)
 //!
 //! All five stores hold the data listed for 0.1.3, and also these groups:
@@ -107,6 +119,7 @@ mod exports;
 mod heavy;
 mod inventory;
 mod items;
+mod kept_rows;
 mod moves;
 mod recording;
 mod scenarios;

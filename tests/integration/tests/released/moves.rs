@@ -3,11 +3,13 @@
 use std::time::UNIX_EPOCH;
 
 use coordinator_core::{Backend, with_causes};
-use coordinator_node::export::{ExportFile, Outcome};
+use coordinator_node::export::{ExportFile, Outcome, StateError};
 use coordinator_node::{Node, RunOutcome};
 
 use crate::checks::{self, in_time, operator};
-use crate::inventory::{FINISHED_MOVE, INTERRUPTED_MOVE, LOCATION, RESTORED};
+use crate::inventory::{
+    FINISHED_MOVE, HALF_REPLACED, INTERRUPTED_MOVE, LOCATION, REPLACED, RESTORED,
+};
 use crate::recording::{MAX_TTL, Manifest, Recording, Store, memory_store};
 use crate::schedule::{outcome_of_the_missed_run, rewind};
 
@@ -40,11 +42,40 @@ pub(crate) async fn finished_copies_are_recognized(backend: &Backend, recording:
     let moved = source.state().move_to(&target, LOCATION).await;
     assert_eq!(moved.expect("the move failed"), Outcome::AlreadyDone);
 
-    let file = recording.export(FINISHED_MOVE.0);
-    let mut file = ExportFile::read(file.as_bytes()).expect("the export should be valid");
     let restored = operator(backend, RESTORED).await;
-    let imported = restored.state().import(&mut file).await;
+    let imported = restored.state().import(&mut imported_file(recording)).await;
     assert_eq!(imported.expect("the import failed"), Outcome::AlreadyDone);
+}
+
+/// Asserts that a finished replacement counts as an import of its file.
+pub(crate) async fn the_replacement_is_recognized(backend: &Backend, recording: &Recording) {
+    let replaced = operator(backend, REPLACED).await;
+    let imported = replaced.state().import(&mut imported_file(recording)).await;
+    assert_eq!(imported.expect("the import failed"), Outcome::AlreadyDone);
+}
+
+/// Asserts that the interrupted replacement keeps its group closed until another one finishes (Z7).
+pub(crate) async fn only_a_replacement_continues<S: Store>(
+    backend: &Backend,
+    recording: &Recording,
+) {
+    let backend = rewind::<S>(backend, recording.manifest.recorded_at_millis());
+    let state = operator(&backend, HALF_REPLACED).await.state();
+    let mut file = imported_file(recording);
+    let imported = in_time(state.import(&mut file)).await;
+    assert!(matches!(imported, Err(StateError::NotEmpty { .. })), "{imported:?}");
+    let mark = state.mark().await.expect("the mark should be readable");
+    assert!(mark.as_ref().is_some_and(|it| it.contains("only partly imported")), "{mark:?}");
+
+    let replaced = in_time(state.clone().replace(true).import(&mut file)).await;
+    assert!(matches!(replaced, Ok(Outcome::Copied(_))), "{replaced:?}");
+    assert_eq!(state.mark().await.expect("the mark should be readable"), None);
+}
+
+/// Returns the file that the release imported.
+fn imported_file(recording: &Recording) -> ExportFile {
+    let file = recording.export(FINISHED_MOVE.0);
+    ExportFile::read(file.as_bytes()).expect("the export should be valid")
 }
 
 /// Asserts that this build can finish the move that the release began.

@@ -77,6 +77,8 @@ pub(crate) struct Manifest {
     /// The inventory of each group that was exported or marked. It is empty before 0.1.4.
     #[serde(default)]
     pub(crate) groups: BTreeMap<String, Vec<String>>,
+    /// The inventory of the group `studio`, if the release has it and the replaced groups.
+    pub(crate) studio: Option<Vec<String>>,
     pub(crate) recorded_at_micros: u64,
 }
 

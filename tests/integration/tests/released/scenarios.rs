@@ -9,7 +9,7 @@ use crate::inventory::{INTERRUPTED_MOVE, OFFICE};
 use crate::items::the_items_resume_under_their_controls;
 use crate::recording::{Manifest, Plant, Recording, Server, Store};
 use crate::schedule::{the_requests_apply, the_schedule_resumes};
-use crate::{checks, moves, schedule_set, shared_locks};
+use crate::{checks, kept_rows, moves, schedule_set, shared_locks};
 
 /// Text in a position, a member's metadata, a history entry and a schedule's last run.
 const TEXTS: &[&str] = &["order 2", "192.0.2.7", "released it", "printer"];
@@ -68,7 +68,7 @@ pub(crate) async fn opens_as_a_backup<S: Store>(release: &str) {
     work_continues(&store, &backend, manifest, Server::Other).await;
 }
 
-/// Checks the marks and the schedule set, which 0.1.4 added.
+/// Checks the marks and the schedule sets, which releases before 0.1.4 don't have.
 async fn the_groups_continue<S: Store>(store: &S, backend: &Backend, recording: &Recording) {
     let manifest = &recording.manifest;
     if manifest.groups.is_empty() {
@@ -85,6 +85,11 @@ async fn the_groups_continue<S: Store>(store: &S, backend: &Backend, recording: 
     Box::pin(schedule_set::the_set_owns(backend, "initech")).await;
     let url = store.url_with_max_ttl();
     Box::pin(schedule_set::the_set_carries_on(&url, backend, manifest)).await;
+    if manifest.studio.is_some() {
+        Box::pin(kept_rows::the_studio_is_read_back(backend, manifest)).await;
+        Box::pin(moves::the_replacement_is_recognized(backend, recording)).await;
+        Box::pin(moves::only_a_replacement_continues::<S>(backend, recording)).await;
+    }
 }
 
 async fn work_continues<S: Store>(
