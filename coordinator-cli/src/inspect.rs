@@ -217,13 +217,18 @@ Causes:
     /// Change the shard count of a stopped keyspace
     ///
     /// Stop every member that serves the keyspace, resize it, and start the members with the new
-    /// count. Keys map to different shards afterward, so you must choose where the shards start. If
-    /// they all read one log, pass the lowest position in `coordinator checkpoint list`.
+    /// count. Keys map to different shards afterward, so you must choose where the shards start.
+    ///
+    /// If all shards read one log and a key's shard is `hash mod count`, multiply the count and pass
+    /// --inherit-positions, which neither repeats nor skips events. For any other count, pass the
+    /// lowest position in `coordinator checkpoint list` to --from, or use --from-beginning if a shard
+    /// has none. That repeats the events that the other shards had already processed.
     #[command(after_help = "Examples:
-  coordinator resize orders --count 128 --from 1500
-  coordinator resize orders --count 128 --from-beginning")]
+  coordinator resize orders --count 128 --inherit-positions
+  coordinator resize orders --count 100 --from 1500
+  coordinator resize orders --count 100 --from-beginning")]
     #[command(override_usage = "coordinator resize [OPTIONS] <KEYSPACE> --count <N>
-       <--from <POSITION>|--from-beginning|--keep-positions>")]
+       <--inherit-positions|--from <POSITION>|--from-beginning|--keep-positions>")]
     Resize(positions::Resize),
     /// Inspect, reset, delete, load or save checkpoints
     #[command(after_help = "Examples:

@@ -5,6 +5,7 @@ mod checkpoints;
 mod error;
 mod owner;
 mod preview;
+mod repeats;
 mod reset;
 mod resize;
 mod store;

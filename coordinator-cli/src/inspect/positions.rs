@@ -265,6 +265,10 @@ pub(crate) struct Resize {
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
 struct Start {
+    /// Start new shard J from the position of shard J mod the old count. The new count must be a
+    /// multiple of the old one; this can skip data unless a key's shard is `hash mod count`
+    #[arg(long)]
+    inherit_positions: bool,
     /// Start every shard from this position
     #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
     from: Option<Position>,
@@ -287,6 +291,7 @@ impl Resize {
         let start = match self.start.from {
             Some(position) => StartPositions::At(position),
             None if self.start.from_beginning => StartPositions::Beginning,
+            None if self.start.inherit_positions => StartPositions::Inherit,
             None => StartPositions::Keep,
         };
         let placement = operator.placement();

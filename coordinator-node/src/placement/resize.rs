@@ -10,6 +10,7 @@ use coordinator_core::{
 
 use super::checkpoints::{Edit, Overwrite, check_position};
 use super::error::PlacementError;
+use super::repeats::warn_of_repeats;
 use super::store::{Store, call};
 use super::{Placement, Result};
 
@@ -28,13 +29,20 @@ pub enum StartPositions {
     /// Each shard number keeps its position. Use this if shards stand for external partitions. If
     /// you route keys to shards, it can skip events.
     Keep,
+    /// New shard `j` starts at the position of old shard `j mod old_count`, or without a checkpoint
+    /// if that shard has none. The new count must be a multiple of the old one.
+    ///
+    /// This neither repeats nor skips events, provided that all shards read one log and a key's shard
+    /// is `hash mod count`, as with [`owns`](crate::OwnedShard::owns). With any other mapping, it can
+    /// skip events.
+    Inherit,
 }
 
 impl StartPositions {
     fn check(&self, count: u16) -> Result<()> {
         match self {
             _ if count == 0 => Err(PlacementError::rejected("the shard count must be at least 1")),
-            Self::Beginning | Self::Keep => Ok(()),
+            Self::Beginning | Self::Keep | Self::Inherit => Ok(()),
             Self::At(position) => check_position(position),
             Self::PerShard(positions) if positions.len() == usize::from(count) => {
                 positions.iter().flatten().try_for_each(check_position)
@@ -46,21 +54,40 @@ impl StartPositions {
         }
     }
 
+    fn check_change(&self, keyspace: &Keyspace, old_count: u16, count: u16) -> Result<()> {
+        if *self == Self::Inherit && !count.is_multiple_of(old_count) {
+            return Err(PlacementError::rejected(format!(
+                "cannot inherit positions: `{keyspace}` has {old_count} shards, and {count} is not \
+                 a multiple of that; choose a multiple, or another start position"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns where `shard` starts, given the old shards' positions.
+    fn position(&self, shard: usize, old: &[Option<Position>]) -> Option<Position> {
+        match self {
+            Self::Beginning => None,
+            Self::At(position) => Some(position.clone()),
+            Self::PerShard(positions) => positions.get(shard)?.clone(),
+            Self::Keep => old.get(shard)?.clone(),
+            Self::Inherit => old.get(shard.checked_rem(old.len())?)?.clone(),
+        }
+    }
+
+    /// Returns the edit that needs no knowledge of the old positions.
     fn edit(&self, shard: u16, count: u16) -> Edit {
         match self {
-            Self::Keep => Edit::Keep,
-            Self::At(position) if shard < count => Edit::Set(position.clone()),
-            Self::At(_) | Self::Beginning => Edit::Clear,
-            Self::PerShard(positions) => {
-                positions.get(usize::from(shard)).cloned().flatten().into()
-            }
+            Self::Keep | Self::Inherit => Edit::Keep,
+            _ if shard < count => self.position(shard.into(), &[]).into(),
+            Self::Beginning | Self::At(_) | Self::PerShard(_) => Edit::Clear,
         }
     }
 }
 
 impl Placement {
     /// Changes the shard count of a stopped keyspace, and returns the old shards' positions. Pins
-    /// stay with their shard numbers.
+    /// stay with their shard numbers. Logs a warning if some keys may resume from an earlier position.
     ///
     /// Members that start during the resize fail, as do members configured with the old count
     /// afterward. If the call fails midway or is dropped, the keyspace stays unusable until you
@@ -72,7 +99,8 @@ impl Placement {
     ///
     /// # Errors
     /// Returns [`PlacementError::InUse`] if a live member serves the keyspace or is still listed as
-    /// an owner. Item sets and dense keyspaces can't be resized.
+    /// an owner. Item sets and dense keyspaces can't be resized. [`StartPositions::Inherit`] is
+    /// rejected unless `count` is a multiple of the current count.
     pub async fn resize(
         &self,
         keyspace: impl Into<Keyspace>,
@@ -92,30 +120,36 @@ impl Placement {
             let store = &self.store;
             start.check(count)?;
             let has_checkpoints = match start {
-                StartPositions::Beginning | StartPositions::Keep => store.checkpoints().is_ok(),
+                StartPositions::Beginning | StartPositions::Keep | StartPositions::Inherit => {
+                    store.checkpoints().is_ok()
+                }
                 StartPositions::At(_) | StartPositions::PerShard(_) => {
                     store.checkpoints()?;
                     true
                 }
             };
 
-            let (mut placeholder, old_count) = close(store, keyspace).await?;
+            let (mut placeholder, old_count) = close(store, keyspace, count, &start).await?;
+            let inherits = start == StartPositions::Inherit;
             let mut overwrite = Overwrite::default();
             if has_checkpoints {
-                overwrite.pending = (0..count.max(old_count))
-                    .map(|shard| (shard.into(), start.edit(shard, count)))
+                let end = if inherits { old_count } else { count.max(old_count) };
+                overwrite.pending =
+                    (0..end).map(|shard| (shard.into(), start.edit(shard, count))).collect();
+            }
+            write_pending(store, keyspace, &mut placeholder, &mut overwrite).await?;
+
+            // The old shards are fenced now, so no late transaction can change these.
+            let previous = |shard| overwrite.previous.get(&Work::from(shard)).cloned().flatten();
+            let old: Vec<_> = (0..old_count).map(previous).collect();
+            let new_start = |shard: u16| start.position(shard.into(), &old);
+            if has_checkpoints && inherits {
+                overwrite.pending = (old_count..count)
+                    .map(|shard| (shard.into(), new_start(shard).into()))
                     .collect();
+                write_pending(store, keyspace, &mut placeholder, &mut overwrite).await?;
             }
-            let mut retries = store.retries();
-            loop {
-                overwrite.attempt(store, keyspace, placeholder.epoch).await?;
-                if overwrite.pending.is_empty() {
-                    break;
-                }
-                retries.wait().await?;
-                placeholder.epoch =
-                    replace_placeholder(store, keyspace, &placeholder, overwrite.floor).await?;
-            }
+            warn_of_repeats(keyspace, &old, &(0..count).map(new_start).collect::<Vec<_>>());
 
             let layout = Layout::Fixed { shards: count };
             let resized = Document::new(placeholder.planner, layout, placeholder.routing)
@@ -127,15 +161,40 @@ impl Placement {
     }
 }
 
+/// Makes the pending writes, and raises the placeholder's epoch above any fence that blocks one.
+async fn write_pending(
+    store: &Store,
+    keyspace: &Keyspace,
+    placeholder: &mut Document,
+    overwrite: &mut Overwrite,
+) -> Result<()> {
+    let mut retries = store.retries();
+    loop {
+        overwrite.attempt(store, keyspace, placeholder.epoch).await?;
+        if overwrite.pending.is_empty() {
+            return Ok(());
+        }
+        retries.wait().await?;
+        placeholder.epoch =
+            replace_placeholder(store, keyspace, placeholder, overwrite.floor).await?;
+    }
+}
+
 /// Replaces the assignment with a placeholder, provided that every owner's membership has ended.
 /// Returns the placeholder and the old shard count.
-async fn close(store: &Store, keyspace: &Keyspace) -> Result<(Document, u16)> {
+async fn close(
+    store: &Store,
+    keyspace: &Keyspace,
+    new_count: u16,
+    start: &StartPositions,
+) -> Result<(Document, u16)> {
     let mut retries = store.retries();
     loop {
         let Some(current) = store.find_document(keyspace).await? else {
             return Err(PlacementError::UnknownKeyspace { keyspace: keyspace.clone() });
         };
         let count = shard_count(keyspace, &current)?;
+        start.check_change(keyspace, count, new_count)?;
         let owners: BTreeSet<_> =
             current.numbered().filter_map(|(shard, _)| current.owner(shard).cloned()).collect();
         check_stopped(store, keyspace, &owners).await?;

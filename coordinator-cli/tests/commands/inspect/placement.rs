@@ -199,6 +199,26 @@ async fn resize_requires_a_stopped_keyspace_and_starting_positions() {
 }
 
 #[tokio::test]
+async fn resize_inherits_positions_on_request_and_otherwise_warns_of_repeats() {
+    let fleet = Fleet::new();
+    let a = fleet.worker("a").await;
+    fleet.until_positions(&["a"; 4]).await;
+    a.shutdown().await.unwrap();
+    fleet
+        .assert_outputs(&[
+            ("checkpoint reset --all orders --to 5", 0, "reset 4 shards"),
+            ("checkpoint reset orders/1 --to 9", 0, "to 9"),
+            ("resize orders --count 8 --inherit-positions --from 5", 2, "cannot be used with"),
+            ("resize orders --count 6 --inherit-positions", 1, "6 is not a multiple"),
+            ("resize orders --count 8 --inherit-positions", 0, "from 4 to 8 shards"),
+        ])
+        .await;
+    fleet.until_positions(&["5", "9", "5", "5", "5", "9", "5", "5"]).await;
+    let warning = "moved positions back for the keys of 2 of the 8 old shards";
+    fleet.assert_outputs(&[("resize orders --count 16 --from 5", 0, warning)]).await;
+}
+
+#[tokio::test]
 async fn owners_and_leaders_are_found_with_their_metadata() {
     let fleet = Fleet::new();
     let _a = fleet.worker("a").await;
