@@ -20,7 +20,9 @@ use crate::runtime::failures::Listed;
 pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, crontab_versions};
 use crate::shards::failing::FailingWork;
 pub use crate::shards::failing::Problem;
-pub use crate::shards::{forward_shards, item_failed, item_finished, local_source};
+pub use crate::shards::{
+    consume_with_json_checkpoint, forward_shards, item_failed, item_finished, local_source,
+};
 
 /// Tells the node that its caller begins to stop work at 70% of the TTL.
 pub fn stop_early(mut builder: NodeBuilder, leases: EarlyStop) -> NodeBuilder {

@@ -114,6 +114,11 @@ impl Bus {
         self.shared.is_ok()
     }
 
+    /// Returns `true` if the backend has a bus that stores messages.
+    pub(crate) fn is_durable(&self) -> bool {
+        self.shared.as_ref().is_ok_and(|shared| shared.bus.capabilities().durable)
+    }
+
     /// Flushes the publish queue for up to 5 seconds, then closes all subscriptions and discards
     /// their buffered messages (H17). Idempotent.
     pub(crate) async fn close(&self) {

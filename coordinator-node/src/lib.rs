@@ -25,6 +25,7 @@
 //! | Give each process an index, such as 2 of 5 | [`Sharding::run_dense`] | [`DenseShard`] |
 //! | Route a request to a key's owner | [`Node::router`] | [`Router`] |
 //! | Broadcast messages and detect missed ones | [`Node::bus`] | [`Bus`], [`Topic`], [`Subscription`] |
+//! | Handle a durable topic on one process, and resume after a handoff | [`OwnedShard::consume`] | [`TopicConsumer`] |
 //! | Divide a topic's messages among shards | [`Bus::sharded`] | [`ShardedTopic`] |
 //! | Finish in-flight requests during shutdown | [`Node::hold_drain`] | [`DrainGuard`] |
 //! | Serve a readiness probe | [`Node::health`] | [`Health`] |
@@ -193,7 +194,8 @@ pub use schedule::{
 #[doc(inline)]
 pub use shards::keyspace::{DEFAULT_SHARDS, Handoff, OnError, ShardConfig};
 pub use shards::{
-    DenseShard, ItemConfig, ItemSource, Items, OwnedItem, OwnedShard, Router, Sharding, Shards,
+    ConsumeError, DenseShard, ItemConfig, ItemSource, Items, OwnedItem, OwnedShard, Router,
+    Sharding, Shards, TopicConsumer,
 };
 pub use work_error::WorkError;
 

@@ -4,6 +4,7 @@
 //! The other submodules implement the public API.
 
 mod checkpoint;
+mod consumer;
 pub(crate) mod failing;
 mod guard;
 mod item_source;
@@ -20,6 +21,7 @@ use std::future::Future;
 
 use coordinator_core::{BoxError, Keyspace, Layout};
 
+pub use consumer::{ConsumeError, TopicConsumer, consume_with_json_checkpoint};
 pub use guard::{DenseShard, OwnedShard};
 #[cfg(feature = "schedule")]
 pub(crate) use item_source::Fetch;

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use coordinator_node::{Bus, Incoming, Node, ShardConfig, ShardEvent, Start, Topic, memory_store};
+use coordinator_node::{Incoming, Node, ShardConfig, ShardEvent, Start, Topic, memory_store};
 
 use crate::support::pass;
 
@@ -48,18 +48,15 @@ async fn welcome(node: &Node) -> anyhow::Result<()> {
 }
 
 #[rustfmt::skip]
-async fn consume(node: &Node, bus: Bus) -> anyhow::Result<()> {
+async fn consume(node: &Node) -> anyhow::Result<()> {
     node.sharding(ShardConfig::new("orders", 1))
-        .run(async move |shard| {
-            let start = shard.load().await?.map_or(Start::Oldest, Start::After);
-            let mut orders = bus.subscribe(&ORDERS).start(start).await?;
-            while let Some(Some(incoming)) = shard.until_drain(orders.next()).await {
-                let Incoming::Message(order) = incoming else {
-                    eprintln!("missed orders: {incoming:?}");
-                    continue;
-                };
-                println!("handling order {}", order.payload);
-                shard.save(order.cursor.ok_or("every publisher needs `spill=always`")?).await?;
+        .run(async |shard| {
+            let mut orders = shard.consume(&ORDERS).await?;
+            while let Some(incoming) = orders.next().await? {
+                match incoming {
+                    Incoming::Message(order) => println!("handling order {}", order.payload),
+                    missed => eprintln!("missed orders: {missed:?}"),
+                }
             }
             Ok(())
         })
@@ -87,10 +84,7 @@ async fn the_sharded_consumer_resumes_after_a_restart_and_reports_a_gap() {
 
 #[tokio::test(start_paused = true)]
 async fn the_single_consumer_resumes_after_a_restart_and_reports_a_gap() {
-    check(&ORDERS, async |node| {
-        consume(node, node.bus()).await.unwrap();
-    })
-    .await;
+    check(&ORDERS, async |node| consume(node).await.unwrap()).await;
 }
 
 /// Runs the consumer three times, each time for a minute on a new node.

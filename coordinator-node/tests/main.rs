@@ -60,6 +60,7 @@ mod shared_locks;
 mod shutdown;
 mod spans;
 mod ticks;
+mod topic_consumers;
 mod transfer;
 mod unconfirmed;
 mod vote;

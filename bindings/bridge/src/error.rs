@@ -4,8 +4,8 @@ use std::fmt;
 
 use coordinator_node::core::{ErrorKind, with_causes};
 use coordinator_node::{
-    AcquireError, BusError, ConnectError, Lost, LostCause, RunError, SaveError, ShutdownError,
-    StartError,
+    AcquireError, BusError, ConnectError, ConsumeError, Lost, LostCause, RunError, SaveError,
+    ShutdownError, StartError,
 };
 use serde::Serialize;
 
@@ -116,6 +116,17 @@ impl From<SaveError> for Error {
         match error {
             SaveError::Lost(lost) => lost.into(),
             SaveError::Unavailable { .. } => Self::new(Kind::Unavailable, error),
+            _ => Self::new(Kind::Invalid, error),
+        }
+    }
+}
+
+impl From<ConsumeError> for Error {
+    fn from(error: ConsumeError) -> Self {
+        match error {
+            ConsumeError::Lost(lost) => lost.into(),
+            ConsumeError::Checkpoint(error) => error.into(),
+            ConsumeError::Bus(error) => error.into(),
             _ => Self::new(Kind::Invalid, error),
         }
     }

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-pub(crate) use self::held::{Guard, HeldLease};
+pub(crate) use self::held::{Guard, HeldLease, requires};
 pub(crate) use self::supervision::STUCK;
 use crate::error::{Error, Kind};
 use crate::events::{Events, Notice};

@@ -9,6 +9,7 @@
 mod bridge;
 mod callbacks;
 mod connection;
+mod consumers;
 mod error;
 mod event_tables;
 mod events;

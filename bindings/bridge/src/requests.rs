@@ -103,17 +103,17 @@ async fn run(
         }
         Operation::Open(source) => {
             let node = match source {
-                Source::Topic { .. } => connection.soon().await?,
+                Source::Topic { .. } | Source::Consumer { .. } => connection.soon().await?,
                 Source::Members | Source::Leader { .. } => connection.eventually().await?,
             };
-            let stream = Box::pin(Stream::open(&node, source)).await?;
+            let stream = Box::pin(Stream::open(&node, &session.leases, source)).await?;
             session.streams.insert(id, Arc::new(stream)).into()
         }
         Operation::Next { stream, lease } => match session.streams.get(stream) {
             Some(stream) => {
                 let batch = match lease {
                     Some(lease) => stream.next_under(&*session.leases.get(lease)?).await?,
-                    None => stream.next().await,
+                    None => stream.next().await?,
                 };
                 let (items, payloads) = batch.into_iter().unzip();
                 return Ok((Value::Array(items), payloads));

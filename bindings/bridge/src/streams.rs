@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use crate::consumers::Consumer;
 use crate::error::{Error, Kind};
 use crate::json;
-use crate::leases::HeldLease;
+use crate::leases::{HeldLease, Leases};
 use crate::protocol::{Source, StartAt};
 
 const MAX_BATCH: usize = 128;
@@ -19,12 +20,19 @@ const MAX_BATCH: usize = 128;
 type Item = (Value, Bytes);
 
 pub(crate) struct Stream {
-    items: Mutex<Fuse<BoxStream<'static, Item>>>,
+    reader: Reader,
     pub(crate) closed: CancellationToken,
 }
 
+enum Reader {
+    Items(Mutex<Fuse<BoxStream<'static, Item>>>),
+    /// Yields one item at a time, and ends with its own lease.
+    Consumer(Consumer),
+}
+
 impl Stream {
-    pub(crate) async fn open(node: &Node, source: Source) -> Result<Self, Error> {
+    pub(crate) async fn open(node: &Node, leases: &Leases, source: Source) -> Result<Self, Error> {
+        let closed = CancellationToken::new();
         let items = match source {
             Source::Topic { topic: name, channel, start, others_only, capacity } => {
                 let start = match start {
@@ -41,6 +49,11 @@ impl Stream {
                 }
                 request.await?.map(json::incoming).boxed()
             }
+            Source::Consumer { lease, topic } => {
+                let shard = leases.get(lease)?;
+                let consumer = Consumer::start(shard, Topic::named(topic), closed.clone());
+                return Ok(Self { reader: Reader::Consumer(consumer), closed });
+            }
             Source::Members => members(node),
             Source::Leader { name, initial, voters, ttl } => {
                 check_name("election", &name).map_err(|error| Error::new(Kind::Invalid, error))?;
@@ -54,11 +67,11 @@ impl Stream {
                 vacancy.chain(terms(node, config)).boxed()
             }
         };
-        Ok(Self { items: Mutex::new(items.fuse()), closed: CancellationToken::new() })
+        Ok(Self { reader: Reader::Items(Mutex::new(items.fuse())), closed })
     }
 
     /// Returns the next items, or none if the stream has ended.
-    pub(crate) async fn next(&self) -> Vec<Item> {
+    pub(crate) async fn next(&self) -> Result<Vec<Item>, Error> {
         self.take(MAX_BATCH).await
     }
 
@@ -67,15 +80,22 @@ impl Stream {
     /// A batch would delay a handoff until the host had worked through it, and would keep an event
     /// loop from handling SIGTERM meanwhile.
     pub(crate) async fn next_under(&self, lease: &HeldLease) -> Result<Vec<Item>, Error> {
-        Ok(lease.until_drain(self.take(1)).await?.unwrap_or_default())
+        match self.reader {
+            Reader::Items(_) => lease.until_drain(self.take(1)).await?.unwrap_or(Ok(Vec::new())),
+            // It must save its position even during a drain.
+            Reader::Consumer(_) => self.take(1).await,
+        }
     }
 
-    async fn take(&self, limit: usize) -> Vec<Item> {
-        let batch = async {
-            let mut items = self.items.lock().await;
-            items.by_ref().ready_chunks(limit).next().await
+    async fn take(&self, limit: usize) -> Result<Vec<Item>, Error> {
+        let items = match &self.reader {
+            Reader::Items(items) => items,
+            Reader::Consumer(consumer) => {
+                return Ok(consumer.next().await?.into_iter().map(json::incoming).collect());
+            }
         };
-        self.closed.run_until_cancelled(batch).await.flatten().unwrap_or_default()
+        let batch = async { items.lock().await.by_ref().ready_chunks(limit).next().await };
+        Ok(self.closed.run_until_cancelled(batch).await.flatten().unwrap_or_default())
     }
 }
 

@@ -2,9 +2,11 @@ import { types } from 'node:util'
 
 import { expect, hasMethods, text } from './arguments.js'
 import type { Bridge, Grant } from './bridge.js'
+import { decodeIncoming, type Gap, type Message } from './bus.js'
 import { InvalidError } from './errors.js'
 import { fence, type PostgresClient, type QueryFunction } from './fence.js'
 import { Lease } from './lease.js'
+import { Stream } from './stream.js'
 
 /** A fixed list of item names, or a function that returns the current list. */
 export type ItemSource = Iterable<string> | (() => Iterable<string> | PromiseLike<Iterable<string>>)
@@ -74,6 +76,24 @@ export class Shard extends CheckpointedLease {
   /** Returns whether `key` hashes to this shard. Every language uses the same hash. */
   owns(key: string): boolean {
     return ownsKey(this, key)
+  }
+
+  /**
+   * Loops over a durable topic from this shard's checkpoint, until the work should drain. Without a
+   * checkpoint, it starts at the oldest stored message.
+   *
+   * Each message's position is saved when the loop asks for the next one, so await your handler
+   * before you continue. If you leave the loop with an exception or `break`, the current message is
+   * delivered again.
+   *
+   * The loop throws `LeaseLostError` if the lease is lost. It throws `InvalidError` if the keyspace
+   * has several shards, the bus isn't durable, or the checkpoint isn't a cursor of this bus.
+   */
+  consume(topic: string): AsyncIterable<Message | Gap> {
+    const consumer = { lease: this.handle, topic: text(topic, 'topic') }
+    // Each loop starts from the checkpoint, so that it never continues past a failed message.
+    const open = () => new Stream(this.bridge, { consumer }, undefined, decodeIncoming).tie(this)
+    return { [Symbol.asyncIterator]: open }
   }
 }
 

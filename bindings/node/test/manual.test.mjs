@@ -45,6 +45,7 @@ for (const { name, source, prints, exits, setup } of programs()) {
   const needs = (needsDatabase && POSTGRES) || (needsRedis && REDIS) || {}
   test(`${name} prints "${prints}"`, needs, async t => {
     if (needsDatabase) await useDatabase(t, setup)
+    if (source.includes('spill=always')) t.url += `${t.url.includes('?') ? '&' : '?'}spill=always`
     if (needsRedis) await useRedis(t)
     // Inside the project, the program can import its dependencies.
     const directory = t.directory(ROOT)

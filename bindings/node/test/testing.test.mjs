@@ -98,7 +98,7 @@ test('mock timers can be enabled before the import', async t => {
 /** Runs the consumer on a new node until it has handled `count` things, and describes them. */
 async function runTheManualsConsumer(url, count) {
   const blocks = readFileSync(join(ROOT, '../../docs/bus.md'), 'utf8').matchAll(/```js\n(.*?)```/gs)
-  const [, program] = [...blocks].find(([block]) => block.includes('shard.save'))
+  const [, program] = [...blocks].find(([block]) => block.includes('shard.consume'))
   const source = program.slice(
     program.indexOf('node.shards'),
     program.indexOf('await node.publish'),

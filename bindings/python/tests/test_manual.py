@@ -46,7 +46,8 @@ def database_url(postgres: psycopg.Connection, unique: str, example: Program) ->
     url = urlsplit(setting("POSTGRES_URL"))._replace(scheme="postgresql", path=unique).geturl()
     with psycopg.connect(url) as connection:
         connection.execute(f"{TABLES}; {example.setup}")
-    yield url
+    separator = "&" if "?" in url else "?"
+    yield f"{url}{separator}spill=always" if "spill=always" in example.source else url
     postgres.execute(f"drop database {unique} with (force)")
 
 

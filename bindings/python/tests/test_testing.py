@@ -79,7 +79,7 @@ def test_running_services_pause_during_a_sandbox(blocking):
 def run_the_manuals_consumer(url, count):
     """Run the consumer on a new node until it has handled `count` things, and describe them."""
     blocks = re.findall(r"```python\n(.*?)```", (ROOT / "../../docs/bus.md").read_text(), re.S)
-    [program] = [block for block in blocks if "shard.save" in block]
+    [program] = [block for block in blocks if "shard.consume" in block]
     source = program[program.index("@node.shards") : program.index("node.publish")]
     seen = []
     consumer = sync.Node(url, group="shop")

@@ -171,6 +171,7 @@ pub(super) struct Reader {
     backoff: Backoff,
     recovery: Recovery,
     random: StdRng,
+    has_reported_unstored: bool,
 }
 
 impl Reader {
@@ -191,6 +192,7 @@ impl Reader {
             backoff: BACKOFF,
             recovery: context.recoveries.starting(format!("subscription/{}", shared.topic)),
             random: context.fork_random(),
+            has_reported_unstored: false,
             context,
             bus,
             shared,
@@ -318,13 +320,23 @@ impl Reader {
         is_open
     }
 
-    fn deliver(&self, events: Vec<Event>) {
+    fn deliver(&mut self, events: Vec<Event>) {
         if events.is_empty() {
             return;
         }
         trace!(topic = %self.shared.topic, count = events.len(), "arrived");
         for event in &events {
             match event {
+                // A subscriber that replays is likely to save cursors, and this message has none (U20).
+                Event::Message { cursor: None, origin, .. }
+                    if !self.shared.is_shared() && !self.has_reported_unstored =>
+                {
+                    self.has_reported_unstored = true;
+                    warn!(topic = %self.shared.topic, %origin,
+                        "received a message that isn't stored, so it has no cursor to save and can't \
+                         be replayed; add `spill=always` to its publisher's Postgres URL, or \
+                         `durable=true` to its Redis URL");
+                }
                 Event::Message { .. } => {}
                 Event::Gap(gap) => {
                     let cause = gap.cause.to_string();

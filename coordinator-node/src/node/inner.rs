@@ -77,8 +77,8 @@ impl NodeInner {
         let membership = Membership::start(&context, profile).await?;
         check_admission(&context, &membership).await?;
 
-        let keyspaces = Keyspaces::new(&context, &membership);
         let bus = Bus::start(&context);
+        let keyspaces = Keyspaces::new(&context, &membership, bus.clone());
         let handovers = Handovers::new(&context, bus.clone());
         let services = NodeServices {
             context,

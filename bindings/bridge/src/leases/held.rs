@@ -264,7 +264,7 @@ impl HeldLease {
         }
     }
 
-    fn guard(&self) -> Result<Arc<Guard>, Error> {
+    pub(crate) fn guard(&self) -> Result<Arc<Guard>, Error> {
         lock(&self.guard).clone().ok_or_else(Error::released)
     }
 
@@ -275,6 +275,6 @@ impl HeldLease {
     }
 }
 
-fn requires(what: &str) -> Error {
+pub(crate) fn requires(what: &str) -> Error {
     Error::new(Kind::Invalid, format!("this operation requires {what}"))
 }

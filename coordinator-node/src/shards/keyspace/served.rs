@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::ShardConfig;
 use super::shard_lease::{GrantId, ShardLease};
+use crate::bus::Bus;
 use crate::members::Membership;
 use crate::runtime::context::Context;
 use crate::runtime::watch;
@@ -41,6 +42,7 @@ pub(crate) struct ServeRequest {
 pub(crate) struct ServedKeyspace {
     pub(crate) context: Arc<Context>,
     pub(crate) membership: Arc<Membership>,
+    pub(crate) bus: Bus,
     pub(crate) store: Arc<dyn AssignmentStore>,
     pub(crate) store_id: StoreId,
     pub(crate) keyspace: Keyspace,
@@ -92,6 +94,7 @@ impl ServedKeyspace {
     pub(crate) fn new(
         context: Arc<Context>,
         membership: Arc<Membership>,
+        bus: Bus,
         store: Arc<dyn AssignmentStore>,
         keyspace: Keyspace,
     ) -> Self {
@@ -100,6 +103,7 @@ impl ServedKeyspace {
             failing: FailingWork::new(&context, &membership, &keyspace),
             context,
             membership,
+            bus,
             store,
             keyspace,
             reserved: Mutex::new(false),

@@ -10,6 +10,7 @@ use coordinator_core::{AssignmentStore, BoxError, Document, Keyspace, Layout, ch
 use super::ShardConfig;
 use super::driver::Driver;
 use super::served::{KeepAlive, ServeRequest, ServedKeyspace, ServiceState, ShardHandler, Stop};
+use crate::bus::Bus;
 use crate::errors::AcquireError;
 use crate::members::Membership;
 use crate::runtime::active_work::WorkKind;
@@ -22,12 +23,18 @@ use crate::runtime::watch;
 pub(crate) struct Keyspaces {
     context: Arc<Context>,
     membership: Arc<Membership>,
+    bus: Bus,
     handles: Arc<Mutex<BTreeMap<Keyspace, Arc<ServedKeyspace>>>>,
 }
 
 impl Keyspaces {
-    pub(crate) fn new(context: &Arc<Context>, membership: &Arc<Membership>) -> Self {
-        Self { context: context.clone(), membership: membership.clone(), handles: Arc::default() }
+    pub(crate) fn new(context: &Arc<Context>, membership: &Arc<Membership>, bus: Bus) -> Self {
+        Self {
+            context: context.clone(),
+            membership: membership.clone(),
+            bus,
+            handles: Arc::default(),
+        }
     }
 
     fn served_keyspace(
@@ -41,7 +48,13 @@ impl Keyspaces {
         }
         let context = self.context.clone();
         let membership = self.membership.clone();
-        let served = Arc::new(ServedKeyspace::new(context, membership, store, keyspace.clone()));
+        let served = Arc::new(ServedKeyspace::new(
+            context,
+            membership,
+            self.bus.clone(),
+            store,
+            keyspace.clone(),
+        ));
         // The task exits when the node stops.
         drop(self.context.tasks.spawn(Driver::new(served.clone()).run()));
         handles.insert(keyspace.clone(), served.clone());

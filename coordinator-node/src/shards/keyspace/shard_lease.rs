@@ -1,12 +1,13 @@
 //! The lease on a granted shard.
 
 use std::num::NonZeroU16;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use coordinator_core::__private::item_checkpoint;
 use coordinator_core::{
-    Backend, Epoch, FencingToken, Incarnation, Key, Keyspace, Layout, Lease, Routing, ShardId, Work,
+    Backend, Epoch, FencingToken, Incarnation, Key, Keyspace, Layout, Lease, Routing, ShardId,
+    Topic, Work,
 };
 use tracing::info;
 
@@ -44,6 +45,8 @@ pub(crate) struct ShardLease {
     pub(crate) served: Arc<ServedKeyspace>,
     /// Whether we have claimed the checkpoint with our token.
     pub(crate) claimed: AtomicBool,
+    /// The topic whose cursor a consumer keeps in the checkpoint.
+    pub(crate) consumed_topic: OnceLock<Topic>,
     /// Keeps the node running while any guard exists.
     _node: KeepAlive,
     /// Makes shutdown wait for this run.
@@ -92,6 +95,7 @@ impl ShardLease {
             count,
             routing: request.config.routing,
             served: served.clone(),
+            consumed_topic: OnceLock::new(),
             claimed: AtomicBool::new(false),
             _node: request.node.clone(),
             ticket: context.work.begin(WorkKind::Ownership, work_name, drain_timeout),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterable, AsyncIterator, Callable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
@@ -22,9 +22,10 @@ from .._core.lease import (
 )
 from .._core.operation import Operation
 from .._core.protocol import Duration
-from .._core.streams import tie
+from .._core.streams import consumer, tie
+from .._core.values import Gap, Message
 from .session import LoopLease, LoopSession
-from .stream import Stream
+from .stream import Reopening, Stream
 
 if TYPE_CHECKING:
     from .._core.fence import Fencing
@@ -190,6 +191,18 @@ class Run(Lease, BaseRun[LoopSession]):
 
 class Shard(_Checkpointed, BaseShard[LoopSession]):
     """A lease on one shard of a keyspace, with a checkpoint."""
+
+    def consume(self, topic: str) -> AsyncIterable[Message | Gap]:
+        """Loop over a durable topic from this shard's checkpoint, until the work should drain.
+
+        Each message's position is saved when the loop asks for the next one, so finish with a
+        message before you continue. If you leave the loop with an exception or `break`, the current
+        message is delivered again. Without a checkpoint, it starts at the oldest stored message.
+
+        The loop raises `LeaseLost` if the lease is lost. It raises `Invalid` if the keyspace has
+        several shards, the bus isn't durable, or the checkpoint isn't a cursor of this bus.
+        """
+        return Reopening(lambda: self.until_drain(Stream(self._session, consumer(self, topic))))
 
 
 class Item(_Checkpointed, BaseItem[LoopSession]):

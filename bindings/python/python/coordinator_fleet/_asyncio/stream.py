@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import suppress
-from typing import Any
+from typing import Any, Generic
 
 from .._core.errors import Closed, LeaseLost
 from .._core.streams import BaseStream, T
@@ -49,3 +49,13 @@ class Stream(BaseStream[LoopSession, T]):
         if not self._items:
             raise StopAsyncIteration
         return self._items.popleft()
+
+
+class Reopening(Generic[T]):
+    """Opens a stream for each loop, so that a consumer never continues past a failed message."""
+
+    def __init__(self, open_stream: Callable[[], Stream[T]]) -> None:
+        self._open = open_stream
+
+    def __aiter__(self) -> Stream[T]:
+        return self._open()

@@ -94,6 +94,11 @@ def topic(name: str, after: str | None, oldest: bool, **options: object) -> Sour
     return encode("open", topic={"topic": name, "start": start, **options}), _incoming
 
 
+def consumer(shard: BaseLease[SessionT], name: str) -> Source[Message | Gap]:
+    """Describe a shard's topic consumer."""
+    return encode("open", consumer={"lease": shard._handle, "topic": name}), _incoming
+
+
 def to_bytes(payload: object) -> bytes:
     """Convert a payload for publishing."""
     if isinstance(payload, str):

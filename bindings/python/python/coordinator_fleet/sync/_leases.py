@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -19,8 +19,9 @@ from .._core.lease import (
     encode_position,
 )
 from .._core.protocol import Duration
-from .._core.streams import T, tie
-from ._stream import Stream
+from .._core.streams import T, consumer, tie
+from .._core.values import Gap, Message
+from ._stream import Reopening, Stream
 
 if TYPE_CHECKING:
     from .._core.fence import Fencing
@@ -162,6 +163,18 @@ class Run(Lease, BaseRun["ThreadSession"]):
 
 class Shard(_Checkpointed, BaseShard["ThreadSession"]):
     """A lease on one shard of a keyspace, with a checkpoint."""
+
+    def consume(self, topic: str) -> Iterable[Message | Gap]:
+        """Loop over a durable topic from this shard's checkpoint, until the work should drain.
+
+        Each message's position is saved when the loop asks for the next one, so finish with a
+        message before you continue. If you leave the loop with an exception or `break`, the current
+        message is delivered again. Without a checkpoint, it starts at the oldest stored message.
+
+        The loop raises `LeaseLost` if the lease is lost. It raises `Invalid` if the keyspace has
+        several shards, the bus isn't durable, or the checkpoint isn't a cursor of this bus.
+        """
+        return Reopening(lambda: self.until_drain(Stream(self._session, consumer(self, topic))))
 
 
 class Item(_Checkpointed, BaseItem["ThreadSession"]):

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import nullcontext
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Generic
 
 from .._core.errors import Closed, LeaseLost
 from .._core.protocol import Duration
@@ -53,3 +54,13 @@ class Stream(BaseStream["ThreadSession", T]):
             return self._items.popleft()
         except IndexError:
             raise Closed("the stream is closed") from None
+
+
+class Reopening(Generic[T]):
+    """Opens a stream for each loop, so that a consumer never continues past a failed message."""
+
+    def __init__(self, open_stream: Callable[[], Stream[T]]) -> None:
+        self._open = open_stream
+
+    def __iter__(self) -> Stream[T]:
+        return self._open()

@@ -58,8 +58,10 @@ fn check(
     let name = format!("manual_{}_{suffix}", process::id());
     let url = Path::new(server.split('?').next().unwrap_or_default()).with_file_name(&name);
     execute(&server, &format!("create database {name}"))?;
-    let result = execute(&url.to_string_lossy(), &format!("{TABLES}; {setup}"))
-        .and_then(|()| run(command.env("DATABASE_URL", &url), source, mark));
+    let url = url.to_string_lossy();
+    let query = if source.contains("spill=always") { "?spill=always" } else { "" };
+    let result = execute(&url, &format!("{TABLES}; {setup}"))
+        .and_then(|()| run(command.env("DATABASE_URL", format!("{url}{query}")), source, mark));
     execute(&server, &format!("drop database {name} with (force)"))?;
     result
 }

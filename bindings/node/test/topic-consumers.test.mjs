@@ -1,0 +1,111 @@
+// A shard's topic consumer. The Rust tests cover the protocol itself.
+import assert from 'node:assert/strict'
+
+import { loseLease } from 'coordinator-fleet/testing'
+
+import { firstResult, gate, next, test, until } from './support/harness.mjs'
+
+const durable = t => t.connect({ url: `${t.url}?durable=true` })
+const onShard = (node, work, count = 1) =>
+  firstResult(run => node.shards('shipping', { count }, run), work)
+const publish = (node, ...texts) => Promise.all(texts.map(text => node.publish('orders', text)))
+
+async function first(shard) {
+  for await (const message of shard.consume('orders')) return message.text
+}
+
+test('a message without a cursor keeps the position', async t => {
+  const node = await durable(t)
+  const seen = []
+  node.shards('shipping', { count: 1 }, async shard => {
+    for await (const message of shard.consume('orders')) seen.push(message)
+  })
+  await publish(node, '1')
+  await until(() => seen.length === 1)
+  await publish(await t.connect(), 'not stored')
+  await until(() => seen.length === 2)
+  assert.equal(seen[1].cursor, null)
+  await t.logged(/no cursor.*spill=always/)
+  await node.close()
+
+  const successor = await durable(t)
+  await publish(successor, '2')
+  assert.equal(await onShard(successor, first), '2')
+})
+
+test('a second loop repeats the message that ended the first', async t => {
+  const node = await durable(t)
+  await publish(node, '1', '2', '3')
+  await onShard(node, async shard => {
+    const orders = shard.consume('orders')
+    await assert.rejects(async () => {
+      for await (const { text } of orders) if (text === '2') throw new Error('failed')
+    }, /failed/)
+    const seen = []
+    for await (const { text } of orders) if (seen.push(text) === 2) break
+    assert.deepEqual(seen, ['2', '3'])
+    assert.equal(await first(shard), '3')
+  })
+})
+
+test('stopping the service saves the current message, and leaves the backlog', async t => {
+  const node = await durable(t)
+  await publish(node, '1', '2', '3')
+  const handling = gate()
+  const seen = []
+  const service = node.shards('shipping', { count: 1 }, async shard => {
+    for await (const message of shard.consume('orders')) {
+      seen.push(message)
+      handling.resolve()
+      await shard.waitForDrain()
+    }
+  })
+  await handling
+  await service.stop({ drain: true })
+  assert.equal(seen.length, 1)
+  await onShard(await durable(t), async shard => {
+    // A hand-written loop can resume from the same checkpoint.
+    assert.equal(await shard.load(), seen[0].cursor)
+    assert.equal(await first(shard), '2')
+  })
+})
+
+test('the checkpoints of a hand-written loop are read', async t => {
+  const node = await durable(t)
+  await publish(node, '1', '2')
+  await onShard(node, async shard => {
+    await shard.save((await next(await node.subscribe('orders', { start: 'oldest' }))).cursor)
+    assert.equal(await first(shard), '2')
+    await shard.save(null)
+    assert.equal(await first(shard), '1')
+    await t.logged(/checkpoint is null/)
+  })
+})
+
+test('a lost lease ends the loop without saving', async t => {
+  const node = await durable(t)
+  await publish(node, '1', '2')
+  const events = []
+  node.shards('shipping', { count: 1 }, async shard => {
+    try {
+      for await (const { text } of shard.consume('orders')) {
+        if (events.push(text) === 1) loseLease(node, 'shipping')
+      }
+    } catch (error) {
+      events.push(error.code)
+      throw error
+    }
+  })
+  await until(() => events.length >= 4)
+  assert.deepEqual(events, ['1', 'COORDINATOR_LEASE_LOST', '1', '2'])
+})
+
+test('a bus that is not durable is invalid', async t => {
+  const invalid = { code: 'COORDINATOR_INVALID', message: /`spill=always`/ }
+  await assert.rejects(onShard(await t.connect(), first), invalid)
+})
+
+test('a keyspace with several shards is invalid', async t => {
+  const invalid = { code: 'COORDINATOR_INVALID', message: /a count of 1/ }
+  await assert.rejects(onShard(await durable(t), first, 2), invalid)
+})

@@ -1,0 +1,191 @@
+"""A shard's topic consumer. The Rust tests cover the protocol itself."""
+
+import asyncio
+import queue
+import threading
+
+import pytest
+
+from coordinator_fleet import Invalid, LeaseLost, connect, sync
+from coordinator_fleet.testing import Sandbox
+from support import DEADLINE, on, soon
+
+
+def durable(url):
+    option = "durable=true" if url.startswith("redis") else "spill=always"
+    return f"{url}{'&' if '?' in url else '?'}{option}"
+
+
+def on_shard(node, work, count=1):
+    """Run `work` once on a shard, and return its result or exception."""
+    results = queue.Queue()
+
+    @node.shards("shipping", count=count)
+    def run(shard):
+        try:
+            results.put(work(shard))
+        except Exception as error:
+            results.put(error)
+        shard.wait_for_drain()
+
+    result = results.get(timeout=DEADLINE)
+    node.stop_service("shipping")
+    return result
+
+
+def first(shard):
+    return next(iter(shard.consume("orders"))).text
+
+
+@on("memory", "postgres", "redis")
+def test_a_message_without_a_cursor_keeps_the_position(url, blocking):
+    seen = queue.Queue()
+    with sync.Node(durable(url), group="test") as node:
+
+        @node.shards("shipping", count=1)
+        def consume(shard):
+            for message in shard.consume("orders"):
+                seen.put(message)
+
+        node.publish("orders", "1")
+        assert seen.get(timeout=DEADLINE).text == "1"
+        blocking.publish("orders", "not stored")
+        assert seen.get(timeout=DEADLINE).cursor is None
+
+    with sync.Node(durable(url), group="test") as successor:
+        successor.publish("orders", "2")
+        assert on_shard(successor, first) == "2"
+
+
+async def test_asyncio_keeps_the_position_and_repeats_a_failed_message(url, peer):
+    seen = asyncio.Queue()
+    failures = [RuntimeError("try again")]
+
+    async def consume(shard):
+        async for message in shard.consume("orders"):
+            seen.put_nowait(message.text)
+            if message.text == "2" and failures:
+                raise failures.pop()
+
+    async with connect(durable(url), group="test") as node:
+        node.shards("shipping", count=1)(consume)
+        await node.publish("orders", "1")
+        assert await soon(seen.get()) == "1"
+        await peer.publish("orders", "not stored")
+        assert await soon(seen.get()) == "not stored"
+
+    async with connect(durable(url), group="test") as successor:
+        successor.shards("shipping", count=1)(consume)
+        for text in "23":
+            await successor.publish("orders", text)
+        assert [await soon(seen.get()) for _ in range(3)] == ["2", "2", "3"]
+
+
+def test_a_second_loop_repeats_the_message_that_ended_the_first(url):
+    def work(shard):
+        orders = shard.consume("orders")
+        for message in orders:
+            if message.text == "2":
+                break
+        return next(iter(orders)).text
+
+    with sync.Node(durable(url), group="test") as node:
+        for text in "123":
+            node.publish("orders", text)
+        assert on_shard(node, work) == "2"
+
+
+def test_stopping_the_service_saves_the_current_message_and_leaves_the_backlog(url):
+    handling, seen = threading.Event(), []
+    with sync.Node(durable(url), group="test") as node:
+        for text in "123":
+            node.publish("orders", text)
+
+        @node.shards("shipping", count=1)
+        def consume(shard):
+            for message in shard.consume("orders"):
+                seen.append(message)
+                handling.set()
+                shard.wait_for_drain()
+
+        assert handling.wait(DEADLINE)
+        node.stop_service("shipping")
+        assert [it.text for it in seen] == ["1"]
+
+    with sync.Node(durable(url), group="test") as successor:
+        checkpoint, text = on_shard(successor, lambda shard: (shard.load(), first(shard)))
+    assert text == "2"
+    # A hand-written loop can resume from the same checkpoint.
+    assert checkpoint == seen[0].cursor
+
+
+def test_the_checkpoints_of_a_hand_written_loop_are_read(url):
+    def work(shard):
+        with node.subscribe("orders", oldest=True) as orders:
+            shard.save(next(orders).cursor)
+        after_cursor = first(shard)
+        shard.save(None)
+        return after_cursor, first(shard)
+
+    with sync.Node(durable(url), group="test") as node:
+        for text in "12":
+            node.publish("orders", text)
+        assert on_shard(node, work) == ("2", "1")
+
+
+def test_a_lost_lease_ends_the_loop_without_saving():
+    with Sandbox() as sandbox:
+        node = sync.Node(durable(sandbox.url), group="test")
+        node.start()
+        for text in "12":
+            node.publish("orders", text)
+        events = queue.Queue()
+        lose = [sandbox.lose_lease]
+
+        @node.shards("shipping", count=1)
+        def consume(shard):
+            try:
+                for message in shard.consume("orders"):
+                    events.put(message.text)
+                    if lose:
+                        lose.pop()("shipping")
+            except LeaseLost:
+                events.put("lost")
+                raise
+
+        assert [events.get(timeout=DEADLINE) for _ in range(4)] == ["1", "lost", "1", "2"]
+
+
+def test_an_open_iterator_does_not_delay_a_handoff(url):
+    def abandon(shard):
+        orders = iter(shard.consume("orders"))
+        next(orders)
+        return orders
+
+    with sync.Node(durable(url), group="test") as node:
+        node.publish("orders", "1")
+        orders = on_shard(node, abandon)
+        with sync.Node(durable(url), group="test") as successor:
+            assert on_shard(successor, first) == "1"
+        with pytest.raises(LeaseLost):
+            next(orders)
+
+
+@pytest.mark.parametrize(
+    ("is_durable", "count", "checkpoint", "advice"),
+    [
+        (False, 1, None, "`spill=always`"),
+        (True, 2, None, "a count of 1"),
+        (True, 1, 42, "checkpoint reset"),
+    ],
+)
+def test_an_unsafe_setup_is_invalid(url, is_durable, count, checkpoint, advice):
+    def work(shard):
+        if checkpoint:
+            shard.save(checkpoint)
+        return first(shard)
+
+    with sync.Node(durable(url) if is_durable else url, group="test") as node:
+        error = on_shard(node, work, count)
+    assert isinstance(error, Invalid)
+    assert advice in str(error)

@@ -1,0 +1,279 @@
+//! Consumes a durable topic on one shard, and keeps the cursor in its checkpoint (U26).
+
+use std::fmt;
+use std::num::NonZeroU16;
+
+use coordinator_core::__private::excerpt;
+use coordinator_core::{
+    BoxError, BusError, Cursor, Keyspace, Lost, Payload, Start, Topic, with_causes,
+};
+use tracing::warn;
+
+use super::guard::OwnedShard;
+use crate::bus::{Incoming, Subscription};
+use crate::errors::SaveError;
+
+/// Reads a durable topic and saves its own position, created by [`OwnedShard::consume`].
+///
+/// Each call to [`next`](Self::next) declares that the previous item has been handled, so finish
+/// with one item before you ask for another. If you leave the loop early, whether by `?`, `break` or
+/// a panic, the current message is delivered again.
+///
+/// ```
+/// use coordinator_node::{Incoming, Node, RunError, ShardConfig, Topic};
+///
+/// const ORDERS: Topic<String> = Topic::new("orders");
+///
+/// async fn ship_orders(node: &Node) -> Result<(), RunError> {
+///     node.sharding(ShardConfig::new("shipping", 1))
+///         .run(async |shard| {
+///             let mut orders = shard.consume(&ORDERS).await?;
+///             while let Some(incoming) = orders.next().await? {
+///                 match incoming {
+///                     Incoming::Message(order) => println!("shipping {}", order.payload),
+///                     Incoming::Gap(_) | Incoming::Malformed(_) => eprintln!("missed orders"),
+///                 }
+///             }
+///             Ok(())
+///         })
+///         .await
+/// }
+/// ```
+///
+/// A graceful handoff neither skips nor repeats a stored message. After a crash or a lost lease, the
+/// next owner repeats the message that was being handled. A message from a publisher whose bus isn't
+/// durable has no cursor, so it is delivered at most once and leaves the position unchanged.
+#[must_use = "does nothing unless you call `next`"]
+pub struct TopicConsumer<'a, T> {
+    shard: &'a OwnedShard,
+    subscription: Subscription<T>,
+    format: Format,
+    /// The cursor of the item that `next` last returned, until the store has confirmed it.
+    unsaved: Option<Cursor>,
+}
+
+/// How a cursor is written. Each language keeps the form that its own `load` returns as a cursor, so
+/// that a hand-written loop can take over from a consumer.
+#[derive(Debug, Clone, Copy)]
+enum Format {
+    Text,
+    JsonString,
+}
+
+impl OwnedShard {
+    /// Starts consuming a durable topic after this shard's checkpoint, or from the oldest stored
+    /// message if there is none. See [`TopicConsumer`] for an example. Cancel safe.
+    ///
+    /// The consumer owns the checkpoint, so don't save anything else in it. To divide a topic among
+    /// several shards, use [`Bus::sharded`](crate::Bus::sharded) instead.
+    ///
+    /// # Errors
+    /// Fails if the keyspace has more than one shard, the bus isn't durable, the checkpoint isn't a
+    /// cursor of this bus, or this shard already consumes another topic.
+    pub async fn consume<T: Payload>(
+        &self,
+        topic: &Topic<T>,
+    ) -> Result<TopicConsumer<'_, T>, ConsumeError> {
+        TopicConsumer::open(self, topic, Format::Text).await
+    }
+}
+
+/// Like [`OwnedShard::consume`], but saves each cursor as a JSON string, as Python and Node expect.
+/// The built-in buses' cursors need no escaping.
+pub async fn consume_with_json_checkpoint<'a, T: Payload>(
+    shard: &'a OwnedShard,
+    topic: &Topic<T>,
+) -> Result<TopicConsumer<'a, T>, ConsumeError> {
+    TopicConsumer::open(shard, topic, Format::JsonString).await
+}
+
+impl<'a, T: Payload> TopicConsumer<'a, T> {
+    async fn open(
+        shard: &'a OwnedShard,
+        topic: &Topic<T>,
+        format: Format,
+    ) -> Result<Self, ConsumeError> {
+        check(shard, topic.untyped())?;
+        let served = &shard.lease.served;
+        let start = start_after(&served.keyspace, shard.load::<String>().await?.as_deref());
+        let subscribe = |start| served.bus.subscribe(topic).start(start);
+        let subscription = match (subscribe(start.clone()).await, start) {
+            (Err(BusError::Rejected { source, .. }), Start::After(cursor)) => {
+                // Only blame the checkpoint if the bus accepts the subscription without it.
+                drop(subscribe(Start::Oldest).await?);
+                let keyspace = served.keyspace.clone();
+                return Err(ConsumeError::BadCursor { keyspace, cursor, source });
+            }
+            (subscribed, _) => subscribed?,
+        };
+        Ok(Self { shard, subscription, format, unsaved: None })
+    }
+
+    /// Saves the position of the previous item, and then waits for the next one. Returns `None` when
+    /// the work should drain. Waiting counts as progress. Cancel safe.
+    ///
+    /// A [`Malformed`](Incoming::Malformed) message is saved like any other, so return an error if
+    /// it must not be skipped. A [`Gap`](Incoming::Gap) has no position, so the next owner may
+    /// receive it again.
+    ///
+    /// # Errors
+    /// Returns [`ConsumeError::Lost`] if this member no longer owns the shard. While the store is
+    /// unavailable, this delivers nothing and retries the save, as [`OwnedShard::save`] does.
+    pub async fn next(&mut self) -> Result<Option<Incoming<T>>, ConsumeError> {
+        self.save().await?;
+        let Some(Some(incoming)) = self.shard.until_drain(self.subscription.next()).await else {
+            self.shard.state().lease()?;
+            return Ok(None);
+        };
+        let keyspace = &self.shard.lease.served.keyspace;
+        self.unsaved = match &incoming {
+            Incoming::Message(message) => message.cursor.clone(),
+            Incoming::Malformed(bad) => {
+                warn!(%keyspace, error = %bad.error, "topic consumer cannot decode a message");
+                bad.cursor.clone()
+            }
+            // The end of a gap's range isn't safe to save, because messages can remain below it (U14).
+            Incoming::Gap(gap) => {
+                warn!(%keyspace, cause = %gap.cause, missing = gap.missing,
+                    "topic consumer may have missed messages");
+                None
+            }
+        };
+        Ok(Some(incoming))
+    }
+
+    /// Saves the position of the item that [`next`](Self::next) last returned. You only need this to
+    /// leave the loop after a message without receiving it again. Cancel safe.
+    ///
+    /// # Errors
+    /// Fails as [`OwnedShard::save`] does.
+    pub async fn save(&mut self) -> Result<(), ConsumeError> {
+        if let Some(cursor) = &self.unsaved {
+            let position = match self.format {
+                Format::Text => cursor.to_string(),
+                Format::JsonString => format!("\"{cursor}\""),
+            };
+            self.shard.save(position).await?;
+            self.unsaved = None;
+        }
+        Ok(())
+    }
+}
+
+impl<T> fmt::Debug for TopicConsumer<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TopicConsumer")
+            .field("subscription", &self.subscription)
+            .field("unsaved", &self.unsaved)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Checks that the shard's checkpoint can hold a position in `topic`, and reserves it for that.
+fn check(shard: &OwnedShard, topic: Topic) -> Result<(), ConsumeError> {
+    let lease = &shard.lease;
+    let keyspace = lease.served.keyspace.clone();
+    if lease.count.get() > 1 {
+        return Err(ConsumeError::SeveralShards { keyspace, count: lease.count });
+    }
+    if topic.is_channel() || !lease.served.bus.is_durable() {
+        return Err(ConsumeError::NotDurable { topic });
+    }
+    topic.check().map_err(|bad| BusError::rejected("subscribe to", &topic, bad))?;
+    let first = lease.consumed_topic.get_or_init(|| topic.clone());
+    if *first != topic {
+        return Err(ConsumeError::SecondTopic { keyspace, first: first.clone() });
+    }
+    Ok(())
+}
+
+/// Interprets a checkpoint in either [`Format`].
+fn start_after(keyspace: &Keyspace, checkpoint: Option<&str>) -> Start {
+    match checkpoint {
+        None => Start::Oldest,
+        // A hand-written loop in Python or Node saves this for a message that has no cursor.
+        Some("null") => {
+            warn!(%keyspace, "the checkpoint is null instead of a cursor, so the position is unknown; \
+                replaying every stored message, including those that were already handled");
+            Start::Oldest
+        }
+        Some(text) => {
+            let unquoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+            Start::After(Cursor::new(unquoted.unwrap_or(text)))
+        }
+    }
+}
+
+/// An error from [`OwnedShard::consume`] or its [`TopicConsumer`].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConsumeError {
+    /// This member no longer owns the shard and must stop working on it.
+    #[error(transparent)]
+    Lost(#[from] Lost),
+    /// The keyspace has more than one shard.
+    #[error(
+        "keyspace `{keyspace}` has {count} shards, and each would consume every message; use a \
+         keyspace with a count of 1"
+    )]
+    SeveralShards {
+        /// The keyspace.
+        keyspace: Keyspace,
+        /// Its number of shards.
+        count: NonZeroU16,
+    },
+    /// The topic's messages aren't stored, because the bus is best effort or missing, or the topic
+    /// is a [native store channel](Topic::channel).
+    #[error("cannot consume `{}`: {}", excerpt(.topic.name()), why_not_durable(.topic))]
+    NotDurable {
+        /// The topic.
+        topic: Topic,
+    },
+    /// The shard's checkpoint already holds its position in another topic.
+    #[error("keyspace `{keyspace}` already consumes `{first}`; use one keyspace for each topic")]
+    SecondTopic {
+        /// The keyspace.
+        keyspace: Keyspace,
+        /// The topic that it consumes.
+        first: Topic,
+    },
+    /// The bus can't resume from the checkpoint, which isn't a cursor, or came from another kind of
+    /// store. The checkpoint is left unchanged.
+    #[error(
+        "cannot resume from the checkpoint of `{keyspace}`: {}; to replay every stored message, run \
+         `coordinator checkpoint reset --all {keyspace} --live`",
+        with_causes(&**source)
+    )]
+    BadCursor {
+        /// The keyspace.
+        keyspace: Keyspace,
+        /// The checkpoint.
+        cursor: Cursor,
+        /// Why the bus rejected it.
+        source: BoxError,
+    },
+    /// The checkpoint couldn't be loaded or saved.
+    #[error(transparent)]
+    Checkpoint(SaveError),
+    /// The subscription couldn't start.
+    #[error(transparent)]
+    Bus(#[from] BusError),
+}
+
+impl From<SaveError> for ConsumeError {
+    fn from(error: SaveError) -> Self {
+        match error {
+            SaveError::Lost(lost) => Self::Lost(lost),
+            error => Self::Checkpoint(error),
+        }
+    }
+}
+
+fn why_not_durable(topic: &Topic) -> &'static str {
+    if topic.is_channel() {
+        "a channel's messages aren't stored; use a topic instead"
+    } else {
+        "the bus isn't durable; add `spill=always` to every process's Postgres URL, or \
+         `durable=true` to a Redis or `memory:` URL (the other stores have no durable messages)"
+    }
+}
