@@ -28,6 +28,8 @@ pub(crate) struct Peer<'a> {
 pub(crate) struct Listener<'a> {
     pub(crate) lab: &'a Bus,
     pub(crate) feed: Box<dyn Feed>,
+    /// Keeps the connection open, since a bus may close its feeds when it is dropped.
+    _bus: Arc<dyn ClusterBus>,
     topics: Vec<Topic>,
     /// Sequence numbers of the frames published before subscribing. These frames may still arrive
     /// (clause 4).
@@ -105,7 +107,7 @@ impl<'a> Peer<'a> {
             .collect();
         let what = format!("`subscribe` to {:?} from {start:?}", names(&topics));
         let feed = self.lab.succeeds(&what, self.bus.subscribe(&topics, start)).await?;
-        Ok(Listener { lab: self.lab, feed, topics, earlier })
+        Ok(Listener { lab: self.lab, feed, _bus: self.bus.clone(), topics, earlier })
     }
 }
 

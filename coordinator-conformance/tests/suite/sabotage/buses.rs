@@ -21,6 +21,8 @@ crate::saboteurs! {
     a_correct_wrapper_passes = Nothing => [];
     /// The control case for a durable bus.
     a_correct_durable_bus_passes = Log => [];
+    /// Closes a connection's feeds when the connection is dropped, which the contract allows.
+    feeds_may_close_with_their_bus = ClosesOnDrop => [];
     /// Drops the frame's `age` field.
     a_field_is_lost = LosesAge => [a_frame_arrives_as_it_was_sent];
     /// Truncates large payloads.
@@ -121,6 +123,8 @@ crate::saboteurs! {
     namespaces_are_not_isolated = OneNamespace => [namespaces_do_not_hear_each_other];
     /// Does not report disconnects.
     disconnects_are_not_reported = HidesCuts => [a_cut_feed_says_so_and_comes_back];
+    /// Reconnects, but does not resubscribe.
+    subscriptions_are_not_restored = NeverResubscribes => [a_cut_feed_says_so_and_comes_back];
     /// Skips a message during replay.
     a_log_skips = LogSkips => [a_durable_bus_replays_from_its_cursors];
     /// Keeps messages, but does not replay them to late subscribers.
@@ -205,6 +209,7 @@ struct Shared {
 struct Own {
     instances: Mutex<Vec<Instance>>,
     silent: AtomicBool,
+    closed: AtomicBool,
 }
 
 struct Saboteur {
@@ -213,6 +218,12 @@ struct Saboteur {
     shared: Arc<Shared>,
     own: Arc<Own>,
     poisoned: AtomicBool,
+}
+
+impl Drop for Saboteur {
+    fn drop(&mut self) {
+        self.own.closed.store(self.flaw == Flaw::ClosesOnDrop, Ordering::SeqCst);
+    }
 }
 
 /// The backlog, in frames, at which a feed counts as slow.
@@ -381,6 +392,9 @@ impl DistortedFeed {
     }
 
     async fn next_event(&mut self) -> Option<FeedEvent> {
+        if self.own.closed.load(Ordering::SeqCst) {
+            return None;
+        }
         if self.inner.is_none() {
             self.inner = self.bus.subscribe(&self.topics, Start::Now).await.ok();
         }
@@ -430,6 +444,9 @@ impl Feed for DistortedFeed {
             let event = self.next_event().await?;
             if self.flaw == Flaw::DropLoses {
                 tokio::task::yield_now().await;
+            }
+            if self.flaw == Flaw::NeverResubscribes && event == FeedEvent::Connected {
+                self.own.silent.store(true, Ordering::SeqCst);
             }
             if self.withholds(&event) {
                 continue;
