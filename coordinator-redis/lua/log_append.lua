@@ -32,7 +32,7 @@ if max_entries == '' then
   -- Keep the new messages for at least the retention period configured by other clients.
   if stored_retention then
     redis.call('PEXPIRE', stream_key, numbers.format(stored_retention * 2))
-    redis.call('PEXPIRE', meta_key, numbers.format(stored_retention * 4))
+    log.keep_metadata(meta_key, stored_retention * 4)
   else
     redis.call('PERSIST', meta_key)
   end
@@ -47,7 +47,7 @@ end
 if tonumber(next_trim or 0) <= now or tonumber(stored_retention or 0) < tonumber(retention) then
   redis.call('XTRIM', stream_key, 'MINID', '~', numbers.format(math.floor(now / 1000) - retention))
   redis.call('PEXPIRE', stream_key, numbers.format(retention * 2))
-  redis.call('PEXPIRE', meta_key, numbers.format(retention * 4))
+  log.keep_metadata(meta_key, retention * 4)
   redis.call('HSET', meta_key,
     'tidy', numbers.format(now + retention * 1000 / 8), 'kept', retention)
 end

@@ -1,7 +1,8 @@
 -- Reads one page of a topic's log.
 --
 -- KEYS: identity (unused), stream, log metadata
--- ARGV: first entry ID (inclusive), soft limit on the page size in bytes
+-- ARGV: first entry ID (inclusive), soft limit on the page size in bytes, minimum lifetime of the
+--       metadata in milliseconds
 -- Reply: {log identity, last message number, 1 if more entries may follow or else 0,
 --         {{entry ID, first message number, packet}, ...}}
 local log = require('log')
@@ -11,7 +12,7 @@ local BATCH = 16
 local stream_key, meta_key = KEYS[2], KEYS[3]
 local from, max_bytes = ARGV[1], tonumber(ARGV[2])
 
-local log_identity = log.identity(meta_key, redis.call('HGET', meta_key, 'birth'))
+local log_identity, last_number = log.open(meta_key, ARGV[3])
 local entries, bytes = {}, 0
 local has_more
 repeat
@@ -24,4 +25,4 @@ repeat
   end
   has_more = #batch == BATCH
 until not has_more or bytes >= max_bytes
-return { log_identity, redis.call('HGET', meta_key, 'last') or '0', has_more and 1 or 0, entries }
+return { log_identity, last_number, has_more and 1 or 0, entries }

@@ -1,18 +1,17 @@
 -- Returns the position just before the oldest retained message of a topic's log.
 --
 -- KEYS: identity (unused), stream, log metadata
--- ARGV: none
+-- ARGV: minimum lifetime of the metadata, in milliseconds
 -- Reply: {log identity, number of the last deleted message or 0}
 local log = require('log')
 local numbers = require('numbers')
 
 local stream_key, meta_key = KEYS[2], KEYS[3]
 
-local birth, last_number = unpack(redis.call('HMGET', meta_key, 'birth', 'last'))
-local log_identity = log.identity(meta_key, birth)
+local log_identity, last_number = log.open(meta_key, ARGV[1])
 local oldest_entry = redis.call('XRANGE', stream_key, '-', '+', 'COUNT', 1)[1]
 if not oldest_entry then
-  return { log_identity, last_number or '0' }
+  return { log_identity, last_number }
 end
 local fields = oldest_entry[2]
 local first_number = tonumber(fields[2])

@@ -161,6 +161,7 @@
 //! | Data | Deleted |
 //! |---|---|
 //! | Durable messages | Beyond the lowest `retention` or `log_entries` of any publisher. An idle stream expires after twice the retention. |
+//! | A durable topic's metadata | Three to four times the retention after the topic was last written or read, or later if the retention is shorter than the time between polls |
 //! | Locks, elections and their queues | Two to three minutes after release or expiry, if there are no waiters |
 //! | Departed members, assignments and groups | Once unused, and their incarnations, epochs and versions are seven days behind the server clock |
 //! | Checkpoints and their keyspace's assignment | Never |

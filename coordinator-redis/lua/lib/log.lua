@@ -23,4 +23,28 @@ local function identity(meta_key, birth)
   return string.sub(info, offset + 1, offset + 16) .. '/' .. birth
 end
 
-return { identity = identity }
+-- Keeps the metadata for about `lifetime` more milliseconds, without shortening its expiry. To spare
+-- most reads a write, it does nothing while 75% of that time is left. Errors are ignored, because the
+-- user may lack permission for `PTTL`, and reads must work while the server refuses writes.
+local function keep_metadata(meta_key, lifetime)
+  local left = redis.pcall('PTTL', meta_key)
+  if type(left) ~= 'number' or left < lifetime * 0.75 then
+    redis.pcall('PEXPIRE', meta_key, numbers.format(lifetime))
+  end
+end
+
+-- Returns the log's identity and the number of its last message, and renews the metadata for at
+-- least the reader's `lifetime` (U30).
+local function open(meta_key, lifetime)
+  local birth, stored_retention, last_number =
+    unpack(redis.call('HMGET', meta_key, 'birth', 'kept', 'last'))
+  local log_identity = identity(meta_key, birth)
+  -- The metadata must outlive the messages, so don't set an expiry on it if they were stored without
+  -- a retention limit.
+  if stored_retention or not last_number then
+    keep_metadata(meta_key, math.max(tonumber(stored_retention or 0) * 4, tonumber(lifetime)))
+  end
+  return log_identity, last_number or '0'
+end
+
+return { identity = identity, keep_metadata = keep_metadata, open = open }

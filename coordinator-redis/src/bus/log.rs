@@ -3,6 +3,7 @@
 
 mod feed;
 mod position;
+mod rotation;
 mod stream_inbox;
 mod stream_reader;
 
@@ -21,6 +22,7 @@ use crate::reply::{Value, or_empty, part};
 use crate::script::{Script, script};
 pub(super) use feed::LogFeed;
 use position::{EntryId, LogPosition};
+use rotation::Rotation;
 pub(super) use stream_inbox::LogRouter;
 
 /// Packets up to this size are sent inside the entry's notice. Larger ones must be read from the
@@ -45,6 +47,7 @@ pub(super) struct Log {
     database: DatabaseHeader,
     retention: Duration,
     max_entries: u64,
+    rotation: Rotation,
     /// Ensures that the `retention` mismatch warning is logged only once per backend.
     retention_warning: Once,
     /// Ensures that the `log_entries` mismatch warning is logged only once per backend.
@@ -76,6 +79,7 @@ impl Log {
         Self {
             retention: connections.config.retention.min(MAX_RETENTION),
             max_entries: connections.config.log_entries.min(MAX_ENTRIES),
+            rotation: Rotation::new(connections.runtime.clone()),
             connections,
             database,
             retention_warning: Once::new(),
@@ -144,7 +148,7 @@ impl Log {
 
     /// Returns the position before the oldest retained message.
     pub(super) async fn start(&self, topic: &Topic) -> Result<LogPosition, StoreError> {
-        let reply = self.run(&START, topic, Vec::new(), 0).await?;
+        let reply = self.run(&START, topic, vec![self.metadata_lifetime()], 0).await?;
         let parts = reply.list()?;
         Ok(LogPosition {
             identity: Some(part(parts, 0)?.text()?.into()),
@@ -155,8 +159,7 @@ impl Log {
 
     /// Returns the position after the last message.
     pub(super) async fn end(&self, topic: &Topic) -> Result<LogPosition, StoreError> {
-        let retention = self.retention.as_millis().to_string().into();
-        let reply = self.run(&END, topic, vec![retention], 0).await?;
+        let reply = self.run(&END, topic, vec![self.metadata_lifetime()], 0).await?;
         let parts = reply.list()?;
         Ok(LogPosition {
             identity: Some(part(parts, 0)?.text()?.into()),
@@ -167,7 +170,8 @@ impl Log {
 
     /// Reads a page of entries, starting at `from` (inclusive).
     pub(super) async fn read(&self, topic: &Topic, from: EntryId) -> Result<Page, StoreError> {
-        let args = vec![from.to_string().into(), PAGE_BYTES.to_string().into()];
+        let args =
+            vec![from.to_string().into(), PAGE_BYTES.to_string().into(), self.metadata_lifetime()];
         let reply = self.run(&READ, topic, args, PAGE_BYTES).await?;
         let parts = reply.list()?;
         let entries = part(parts, 3)?.list()?;
@@ -177,6 +181,13 @@ impl Log {
             has_more: part(parts, 2)?.number()? == 1,
             entries: entries.iter().map(parse_entry).collect::<Result<_, _>>()?,
         })
+    }
+
+    /// Returns how many milliseconds a topic's metadata should outlast a read. It must survive until
+    /// the next poll, however short the retention is (U30).
+    fn metadata_lifetime(&self) -> Bytes {
+        let lifetime = (self.retention * 4).max(self.rotation.lap() * 2);
+        lifetime.as_millis().to_string().into()
     }
 
     /// Returns the channel on which a topic's new entries are announced.

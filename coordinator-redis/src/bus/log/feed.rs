@@ -21,10 +21,11 @@ use super::{Log, Page};
 use crate::bus::channel_users::ChannelSubscription;
 use crate::bus::pubsub_connection::PubSubConnection;
 
-/// How often to poll the logs in case a notice was lost.
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Delay before retrying a failed read.
+/// The initial delay before retrying a failed read.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Retries back off to this many for each lap of the rotation, which bounds their total rate during
+/// an outage (U29).
+const RETRIES_PER_LAP: u32 = 20;
 
 /// A subscription to one or more topic logs.
 pub(in crate::bus) struct LogFeed {
@@ -35,8 +36,8 @@ pub(in crate::bus) struct LogFeed {
     read_task: Option<ReadTask>,
     /// Earliest time to retry a failed read.
     retry_at: Instant,
-    /// When to read the logs even if no notice has arrived.
-    poll_at: Instant,
+    /// The delay after the next failed read.
+    retry_delay: Duration,
     inbox: Arc<StreamInbox>,
     _subscription: ChannelSubscription,
 }
@@ -68,6 +69,9 @@ impl LogFeed {
         let readers: Vec<StreamReader> = match start {
             None => topics.into_iter().map(StreamReader::from_first_notice).collect(),
             Some(start) => {
+                for index in 0..topics.len() {
+                    log.rotation.add(&inbox, index);
+                }
                 let positions = start_positions(log, &topics, start).await?;
                 topics
                     .into_iter()
@@ -82,7 +86,7 @@ impl LogFeed {
             ready: VecDeque::new(),
             read_task: None,
             retry_at: Instant::now(),
-            poll_at: Instant::now() + POLL_INTERVAL,
+            retry_delay: RETRY_DELAY,
             inbox,
             _subscription: subscription,
         })
@@ -102,11 +106,25 @@ impl LogFeed {
             let index =
                 self.readers.iter().position(|(reader_channel, _)| *reader_channel == channel);
             if let Some(index) = index {
+                let (_, reader) = &self.readers[index];
+                if !reader.has_position() {
+                    self.log.rotation.add(&self.inbox, index);
+                }
                 self.apply(index, |reader, emit| reader.handle_notice(&notice, emit));
+                self.reset_backoff();
             }
         }
         if self.ready.is_empty() && self.inbox.take_missed() {
             self.set_all_behind();
+            self.reset_backoff();
+        }
+    }
+
+    /// Retries soon, because a notice or a reconnect suggests that the server is back.
+    fn reset_backoff(&mut self) {
+        if self.retry_delay > RETRY_DELAY {
+            self.retry_delay = RETRY_DELAY;
+            self.retry_at = self.retry_at.min(Instant::now() + RETRY_DELAY);
         }
     }
 
@@ -168,16 +186,21 @@ impl LogFeed {
             reads.push(async move { (index, log.read(&topic, from).await) });
         }
         self.read_task = Some(tokio::spawn(join_all(reads)));
-        self.poll_at = Instant::now() + POLL_INTERVAL;
     }
 
     fn handle_pages(&mut self, pages: Vec<(usize, Result<Page, StoreError>)>) {
+        if pages.iter().all(|(_, page)| page.is_ok()) {
+            self.retry_delay = RETRY_DELAY;
+        } else {
+            self.retry_at = Instant::now() + self.retry_delay;
+            let longest = self.log.rotation.lap() / RETRIES_PER_LAP;
+            self.retry_delay = (self.retry_delay * 2).min(longest);
+        }
         for (index, page) in pages {
             match page {
                 Ok(page) => self.apply(index, |reader, emit| reader.handle_page(&page, emit)),
                 Err(error) => {
                     tracing::debug!(?error, "cannot read durable log; retrying");
-                    self.retry_at = Instant::now() + RETRY_DELAY;
                     let (_, reader) = &mut self.readers[index];
                     reader.set_behind();
                 }
@@ -195,7 +218,6 @@ impl LogFeed {
 
     /// Waits until an event may be ready. Cancel safe because reads run in their own task.
     pub(in crate::bus) async fn wait(&mut self) {
-        let is_behind = self.readers.iter().any(|(_, reader)| reader.is_behind());
         if let Some(read_task) = &mut self.read_task {
             tokio::select! {
                 pages = read_task => {
@@ -213,19 +235,19 @@ impl LogFeed {
             return;
         }
 
-        if !self.readers.iter().any(|(_, reader)| reader.has_position()) {
+        for index in self.inbox.take_polls() {
+            let (_, reader) = &mut self.readers[index];
+            reader.set_behind();
+        }
+        if !self.readers.iter().any(|(_, reader)| reader.is_behind()) {
             return self.inbox.notified().await;
         }
-        let poll_at = if is_behind { self.retry_at } else { self.poll_at };
-        if poll_at <= Instant::now() {
-            if !is_behind {
-                self.set_all_behind();
-            }
+        if self.retry_at <= Instant::now() {
             return self.start_read();
         }
         tokio::select! {
             () = self.inbox.notified() => {}
-            () = sleep_until(poll_at) => {}
+            () = sleep_until(self.retry_at) => {}
         }
     }
 }

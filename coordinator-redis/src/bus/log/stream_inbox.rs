@@ -53,6 +53,8 @@ struct InboxState {
     has_missed: bool,
     /// The channels that have had a notice.
     announced: BTreeSet<Bytes>,
+    /// The indexes of the readers whose turn it is to poll.
+    polls: BTreeSet<usize>,
 }
 
 impl StreamInbox {
@@ -91,8 +93,19 @@ impl StreamInbox {
         std::mem::take(&mut self.state.lock().has_missed)
     }
 
-    /// Waits until a notice arrives or is dropped, or returns immediately if that has happened
-    /// since the last wait. Cancel safe.
+    /// Asks the feed to read one of its logs, in case a notice was lost.
+    pub(super) fn request_poll(&self, reader: usize) {
+        self.state.lock().polls.insert(reader);
+        self.changed.notify_one();
+    }
+
+    /// Returns the readers that were asked to poll since the last call.
+    pub(super) fn take_polls(&self) -> BTreeSet<usize> {
+        std::mem::take(&mut self.state.lock().polls)
+    }
+
+    /// Waits until a notice arrives or is dropped, or a poll is due. Returns immediately if that has
+    /// happened since the last wait. Cancel safe.
     pub(super) async fn notified(&self) {
         self.changed.notified().await;
     }

@@ -9,6 +9,7 @@ mod idle;
 mod latency;
 mod locks;
 mod throughput;
+mod topics;
 
 use anyhow::Context;
 use coordinator_harness::Redis;
@@ -72,6 +73,7 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("bus/20kb", |bench| Box::pin(latency::large(bench))),
     ("durable/packed", |bench| Box::pin(durable::packed(bench))),
     ("durable/writers", |bench| Box::pin(durable::writers(bench))),
+    ("durable/topics", |bench| Box::pin(topics::idle(bench))),
     ("lock/round", |bench| Box::pin(locks::round_trip(bench))),
     ("lock/names", |bench| Box::pin(locks::new_names(bench))),
     ("lock/turn", |bench| Box::pin(locks::turn(bench))),

@@ -2,12 +2,14 @@
 
 mod batches;
 mod bus;
+mod bus_versions;
 mod clock_steps;
 mod costs;
 mod fences;
 mod fixture;
 mod handoffs;
 mod identity;
+mod idle_topics;
 mod janitor;
 mod load;
 mod lock_names;

@@ -23,10 +23,10 @@ const TTL: Duration = Duration::from_secs(2);
 const WATCHED: Duration = Duration::from_secs(30);
 const QUICK: Duration = Duration::from_secs(4);
 /// The time allowed for startup.
-const SETTLE: Duration = Duration::from_secs(3);
+pub(super) const SETTLE: Duration = Duration::from_secs(3);
 
 impl Bench {
-    fn watched(&self) -> Duration {
+    pub(super) fn watched(&self) -> Duration {
         if self.effort.is_quick { QUICK } else { WATCHED }
     }
 }
@@ -204,7 +204,7 @@ async fn count_calls(bench: &Bench, inspector: &mut MultiplexedConnection) -> an
 }
 
 /// Returns how many scripts the server has run.
-async fn calls(inspector: &mut MultiplexedConnection) -> anyhow::Result<u64> {
+pub(super) async fn calls(inspector: &mut MultiplexedConnection) -> anyhow::Result<u64> {
     let mut command = redis::cmd("INFO");
     let output: String = command.arg("commandstats").query_async(inspector).await?;
     let line = output.lines().find_map(|line| line.strip_prefix("cmdstat_evalsha:calls="));
