@@ -15,8 +15,8 @@ pub(crate) use self::options::Options;
 pub(crate) use self::settings::{MemberOptions, ScheduleOptions};
 #[cfg(unix)]
 pub(crate) use self::unix::{
-    Capture, Input, Invocation, Role, Supervisor, request_checkpoint, run, run_as_helper,
-    run_member, untracked_reason,
+    Background, Capture, Input, Invocation, Role, Supervisor, request_checkpoint, run,
+    run_as_helper, run_member, untracked_reason,
 };
 #[cfg(not(unix))]
 pub(crate) use self::unsupported::{request_checkpoint, run, run_as_helper};

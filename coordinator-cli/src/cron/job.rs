@@ -10,7 +10,7 @@ use nix::unistd::{AccessFlags, access};
 use super::command::Command;
 use super::detachment::attached;
 use super::variables::Variables;
-use crate::exec::{Capture, Input, Invocation, ScheduleOptions};
+use crate::exec::{Background, Capture, Input, Invocation, ScheduleOptions};
 
 #[derive(Clone, Debug)]
 pub(super) struct Job {
@@ -65,8 +65,11 @@ impl Job {
                 text => Input::Text(text.into()),
             },
             directory: self.directory(),
-            includes_background: true,
-            leaves_daemons: self.settings.leave_daemons,
+            background: if self.settings.leave_daemons {
+                Background::AwaitExceptDaemons
+            } else {
+                Background::Await
+            },
             capture: Capture::new(&self.name, &self.settings),
             schedule: Some(self.name.clone()),
         }

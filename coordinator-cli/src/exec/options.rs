@@ -40,9 +40,10 @@ Main variables passed to the program (the manual lists all of them):
 SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGWINCH are forwarded to the program. While no program is \
 running, SIGQUIT stops `exec` and the others are ignored. Press Ctrl-C twice to kill the program.
 
-Daemons that the program starts keep running after it exits. On Linux, they are killed if `exec` \
-stopped the program or sent it SIGHUP, SIGQUIT or the --on-change signal, if a signal killed it, or \
-if it exits with 130, 137 or 143.
+Daemons that the program starts keep running after it exits, as does work under `su -c`, \
+`runuser -c` or `setsid`. On Linux, they are killed if you pass --kill-descendants, if `exec` stopped \
+the program or sent it SIGHUP, SIGQUIT or the --on-change signal, if a signal killed it, or if it \
+exits with 130, 137 or 143. If the program fails and leaves any running, a warning names them.
 
 Exits with the program's exit code (128+N if killed by signal N), or:
   1    Invalid setting or other error
@@ -119,6 +120,13 @@ pub(crate) struct Options {
 
     #[command(flatten)]
     pub(super) settings: MemberOptions,
+    /// Kill everything that the program started before releasing the lease (Linux only)
+    ///
+    /// Use this if the program runs work through `su -c`, `runuser -c` or `setsid`, which can
+    /// otherwise outlive it. It applies however the program ends, and also kills daemons and agents
+    /// such as ssh-agent.
+    #[arg(long, help_heading = "Settings")]
+    pub(super) kill_descendants: bool,
 
     /// Give up after this long [default: wait indefinitely]
     #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with_all = modes_except(LOCK_MODES))]

@@ -45,7 +45,7 @@ pub(crate) use self::descendants::untracked_reason;
 pub(crate) use self::join::Role;
 pub(crate) use self::member::run_member;
 pub(crate) use self::modes::run;
-pub(crate) use self::program::{Input, Invocation};
+pub(crate) use self::program::{Background, Input, Invocation};
 pub(crate) use self::supervisor::Supervisor;
 
 /// Runs the watchdog, releaser or launcher if `argv[0]` selects one of them. Every process but the

@@ -20,11 +20,15 @@ pub(crate) struct Invocation {
     pub(crate) schedule: Option<String>,
     pub(crate) item: Option<String>,
     pub(crate) is_service: bool,
-    pub(crate) includes_background: bool,
-    pub(crate) leaves_daemons: bool,
+    pub(crate) background: Background,
     pub(crate) capture: Option<Capture>,
     pub(crate) on_survivors: Option<()>,
     pub(crate) leftovers: Option<()>,
+}
+
+pub(crate) enum Background {
+    Await,
+    AwaitExceptDaemons,
 }
 
 pub(crate) enum Input {

@@ -20,7 +20,7 @@ use super::holding::Holding;
 use super::item_source::{READ_TIMEOUT, Source};
 use super::launcher;
 use super::member::Outcome;
-use super::program::{Input, Invocation};
+use super::program::{Background, Input, Invocation};
 use super::releaser::Releaser;
 use super::signals::describe;
 use super::supervise::{Aborted, End, supervise};
@@ -129,6 +129,7 @@ async fn run_programs(
                     stdin: Input::Null,
                     item: Some(item.name().into()),
                     is_service: true,
+                    background: Background::of(options),
                     ..Invocation::default()
                 };
                 tasks.spawn(run_item(supervisor.clone(), invocation, Arc::new(item)));

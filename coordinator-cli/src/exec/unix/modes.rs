@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use tracing::{Instrument as _, info};
 
 use super::capture::Capture;
+use super::descendants::untracked_reason;
 use super::diagnostics::layout_conflict;
 use super::holding::{Grant, Holding, Subject};
 use super::item_source::Source;
@@ -25,7 +26,7 @@ use super::join::Role;
 use super::lock::LockMode;
 use super::lock_request::LockRequest;
 use super::member::{Outcome, run_member};
-use super::program::Invocation;
+use super::program::{Background, Invocation};
 use super::signals::{code_of, describe};
 use super::supervise::{Aborted, End, supervise_lease, supervise_shards};
 use super::supervisor::Supervisor;
@@ -81,6 +82,11 @@ impl<'a> Mode<'a> {
 
 pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<ExitCode> {
     launcher::check(&options.program[0])?;
+    if options.kill_descendants
+        && let Some(reason) = untracked_reason()
+    {
+        bail!("--kill-descendants can't find the program's processes: {reason}");
+    }
     let mode = Mode::of(options)?;
     let role = if let Mode::Lock(_) = mode {
         Role::Lock
@@ -120,6 +126,7 @@ fn invocation(options: &Options) -> Invocation {
     Invocation {
         argv: options.program.clone(),
         schedule: options.name.clone(),
+        background: Background::of(options),
         capture: options.name.as_ref().and_then(|name| Capture::new(name, &options.schedule)),
         ..Invocation::default()
     }

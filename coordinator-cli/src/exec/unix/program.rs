@@ -27,6 +27,7 @@ use super::supervisor::Supervisor;
 use super::terminal::Terminal;
 use super::tree::{Exempt, Scope, Sweep, Tree};
 use super::watchdog::Watchdog;
+use crate::exec::options::Options;
 use crate::exec::work::ITEM_VARIABLE;
 use crate::failure::Failure;
 
@@ -57,10 +58,7 @@ pub(crate) struct Invocation {
     pub(crate) item: Option<String>,
     /// Whether the command should keep running for as long as it has the lease.
     pub(crate) is_service: bool,
-    /// Whether the run lasts until its background processes have exited too.
-    pub(crate) includes_background: bool,
-    /// Whether daemons don't count as such background processes.
-    pub(crate) leaves_daemons: bool,
+    pub(crate) background: Background,
     /// Receives the output of one run, instead of the command inheriting ours.
     pub(crate) capture: Option<Arc<Capture>>,
     pub(crate) on_survivors: Option<SurvivorHook>,
@@ -95,6 +93,23 @@ impl Invocation {
             }
         }
         env
+    }
+}
+
+/// What happens to the processes that remain when a command exits by itself (W12).
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Background {
+    #[default]
+    KillExceptDaemons,
+    Kill,
+    /// The run lasts until they have exited too, apart from agents.
+    Await,
+    AwaitExceptDaemons,
+}
+
+impl Background {
+    pub(super) fn of(options: &Options) -> Self {
+        if options.kill_descendants { Self::Kill } else { Self::KillExceptDaemons }
     }
 }
 
@@ -235,7 +250,7 @@ impl<'a> Program<'a> {
 
     /// Returns which processes must end with a program that we didn't stop (W12).
     pub(super) fn scope_after_exit(&self, code: u8) -> Scope {
-        if self.was_interrupted() {
+        if self.was_interrupted() || self.invocation.background == Background::Kill {
             Scope::All
         } else if code == 0 {
             Scope::Group
@@ -364,8 +379,15 @@ impl<'a> Program<'a> {
         }
         let names = describe_all(&daemons);
         let message = format!("the program exited and left {names} running without the lease");
+        let advice = "to kill such processes before the lease is released, pass --kill-descendants";
+        // A crontab job only leaves daemons on request.
+        let is_unintended =
+            self.code() != Some(0) && self.invocation.background == Background::KillExceptDaemons;
         if self.invocation.is_service {
-            self.invocation.warn(&format!("{message}; run servers in the foreground"));
+            self.invocation.warn(&format!("{message}; run servers in the foreground; {advice}"));
+        } else if is_unintended {
+            let message = format!("the program failed and left {names} running without the lease");
+            self.invocation.warn(&format!("{message}; {advice}"));
         } else if let Some(schedule) = self.invocation.schedule.as_deref() {
             info!(schedule, "{message}");
         } else {

@@ -17,7 +17,7 @@ use super::checkpoints::Guards;
 use super::holding::{Holding, Subject};
 use super::probes::Active;
 use super::processes::describe_all;
-use super::program::{Invocation, LINGER_WARNING_DELAY, Program};
+use super::program::{Background, Invocation, LINGER_WARNING_DELAY, Program};
 use super::signals::code_of;
 use super::supervisor::Supervisor;
 use super::terminal::record_missed_signal;
@@ -153,7 +153,7 @@ async fn run_once(
         Ok(End::Exited(code)) => run.program.scope_after_exit(code),
         Ok(End::Drained(_) | End::Lost) | Err(_) => Scope::All,
     };
-    if let (Ok(End::Exited(_)), Scope::All) = (&end, scope) {
+    if matches!(end, Ok(End::Exited(_))) && run.program.was_interrupted() {
         run.warn_of_orphans();
     }
     Box::pin(run.program.finish(scope, run.holding)).await.map_err(Aborted::NotStarted)?;
@@ -272,8 +272,10 @@ impl Run<'_> {
     fn waits_for_descendants(&mut self) -> bool {
         match self.stop_reason {
             None => {
-                self.invocation.includes_background
-                    && !self.program.was_interrupted()
+                matches!(
+                    self.invocation.background,
+                    Background::Await | Background::AwaitExceptDaemons
+                ) && !self.program.was_interrupted()
                     && self.has_background_work()
             }
             // The program may be a shell that exits immediately while its children are still
@@ -283,7 +285,11 @@ impl Run<'_> {
     }
 
     fn exempt(&self) -> Exempt {
-        if self.invocation.leaves_daemons { Exempt::Daemons } else { Exempt::Agents }
+        if self.invocation.background == Background::AwaitExceptDaemons {
+            Exempt::Daemons
+        } else {
+            Exempt::Agents
+        }
     }
 
     fn describe_background(&self) -> String {

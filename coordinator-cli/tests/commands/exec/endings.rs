@@ -177,6 +177,96 @@ fn a_daemon_that_is_started_under_a_lock_is_not_logged() {
     assert!(!deploy.seen.contains("coordinator:"), "{}", deploy.seen);
 }
 
+/// The modes that run a job, instead of a server.
+const JOB_MODES: [&str; 5] = [
+    LOCK,
+    "exec --ttl 30s --semaphore a --limit 1",
+    "exec --ttl 30s --read-lock a",
+    "exec --ttl 30s --write-lock a",
+    "exec --ttl 30s --every 1s --name a",
+];
+
+#[test]
+fn a_failed_job_warns_of_the_work_that_it_leaves_but_not_of_agents() {
+    for mode in JOB_MODES {
+        for (ending, code) in
+            [("trap 'exit 1' INT; kill -INT $$", 1), ("exec timeout 0.01 cat hold", 124)]
+        {
+            let jobs = Jobs::new();
+            for name in ["migrate", "ssh-agent"] {
+                jobs.lab.script(
+                    name,
+                    &format!(
+                        "#!/bin/sh\nexec 3< hold; echo {name}=$$; exec >&- 2>&-; read line <&3"
+                    ),
+                );
+            }
+            let leave = "for it in migrate ssh-agent; do (setsid ./$it 2>&1 &) | cat; done";
+            let mut member =
+                start(&jobs, &format!("{mode} --quiet"), &format!("{leave}; {ending}"));
+            let pid = member.after("migrate=");
+            let warning = member.after("the program failed and left");
+            assert!(warning.contains(&format!("`migrate` (PID {pid})")), "{warning}");
+            assert!(warning.contains("--kill-descendants"), "{warning}");
+            assert!(!warning.contains("ssh-agent"), "{warning}");
+            expect_failure(&mut member, mode, code);
+            assert!(jobs.is_running("a"), "{mode}: {ending}");
+        }
+    }
+}
+
+#[test]
+fn a_failed_job_that_leaves_only_an_agent_is_not_logged() {
+    let jobs = Jobs::new();
+    jobs.lab.script("ssh-agent", "#!/bin/sh\n./job a; :");
+    let script = "(setsid ./ssh-agent 2>&1 &) | head -n 1; cat hold & exit 1";
+    let mut deploy = jobs.lab.exec("--lock a --ttl 30s --quiet", script);
+    assert!(deploy.end().code() == Some(1) && jobs.is_running("a"));
+    assert!(!deploy.seen.contains("and left"), "{}", deploy.seen);
+}
+
+/// W12.
+#[test]
+fn kill_descendants_leaves_nothing_for_the_next_holder_in_any_mode() {
+    for mode in MODES.into_iter().filter(|it| *it != CRON) {
+        for code in [0, 1] {
+            // A finished item doesn't run again.
+            if code == 0 && mode.contains("--items") {
+                continue;
+            }
+            let jobs = Jobs::new();
+            jobs.lab.script("ssh-agent", "#!/bin/sh\n./job b; :");
+            let program = format!(
+                "#!/bin/sh\nif ! mkdir once 2> /dev/null; then\n\
+                 flock -n a.guard flock -n b.guard true; echo survivors=$?; exec cat hold; fi\n\
+                 {START_DAEMON}; (setsid ./ssh-agent 2>&1 &) | head -n 1\n\
+                 mkfifo go; echo ready; read line < go; exit {code}"
+            );
+            jobs.lab.script("program", &program);
+            let words = format!("{mode} --kill-descendants --drain-timeout 100ms ./program");
+            let mut first = Process::start(jobs.lab.command(&words));
+            first.after("ready");
+            let repeats = mode.contains("--items") || mode.contains("--every");
+            // In the shard modes, a second member could restart the first one's program.
+            let waits = !repeats && !mode.contains("--dense") && !mode.contains("--shards");
+            let standby = waits.then(|| Process::start(jobs.lab.command(&words)));
+            fs::write(jobs.path("go"), "\n").unwrap();
+            if !repeats {
+                assert_eq!(first.end().code(), Some(code), "{mode}: {}", first.seen);
+                assert!(!first.seen.contains("killing") && !first.seen.contains("and left"));
+            }
+            let mut next = match standby {
+                Some(standby) => standby,
+                None if repeats => first,
+                None => Process::start(jobs.lab.command(&words)),
+            };
+            assert_eq!(next.after("survivors="), "0", "{mode}: exit {code}");
+            next.child.signal(SIGTERM);
+            next.end();
+        }
+    }
+}
+
 #[test]
 fn processes_that_end_with_the_program_are_not_named_as_daemons() {
     for ending in ["exit 0", "exit 1", "exit 143"] {
