@@ -48,7 +48,8 @@ const DETAILS: &str = "Checks:
   SQLite      Database file, root-owned sidecar files, blocking processes,
               free space, NFS (Linux only)
   MySQL       Single primary, schema, binlog_format, login without TLS, latency,
-              blocking locks, unsupported servers (TiDB and Vitess)
+              blocking locks, stalled semisynchronous commits,
+              unsupported servers (TiDB and Vitess)
   Kubernetes  Rejected writes (as dry runs), latency
 
 Members are grouped by TTL, weight, format and their `version` metadata. The format identifies \

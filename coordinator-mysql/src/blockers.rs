@@ -16,7 +16,7 @@ use crate::error::{Class, StoreResult};
 use crate::pool::Pool;
 use crate::statement::{Row, Statement};
 
-const HINT: &str = "look for it in information_schema.innodb_trx";
+const HINT: &str = "look for it in information_schema.innodb_trx or SHOW FULL PROCESSLIST";
 /// How long the wait needs to reach the server.
 const FIRST_POLL: Duration = Duration::from_millis(25);
 /// InnoDB caches its list of transactions until the list has gone unread for 100 ms.
@@ -96,10 +96,17 @@ async fn describe_blockers(pool: &Arc<Pool>, row: FenceRow) -> StoreResult<Vec<B
     let select = blockers_of(&tag, pool.server().version.contains("MariaDB"));
     sleep(FIRST_POLL).await;
     while !wait.is_finished() {
-        let sessions = pool.read(select.clone()).await?;
+        let sessions = match pool.read(select.clone()).await {
+            Err(error) if Class::of(&error) == Some(Class::Unconvertible) => {
+                find_in_process_list(pool, &tag).await?
+            }
+            rows => {
+                let rows = rows?;
+                rows.iter().map(|row| describe(row, rows.len() == 1)).collect::<StoreResult<_>>()?
+            }
+        };
         if !sessions.is_empty() {
-            let is_alone = sessions.len() == 1;
-            return sessions.iter().map(|session| describe(session, is_alone)).collect();
+            return Ok(sessions);
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -131,10 +138,7 @@ fn describe(session: &Row, is_alone: bool) -> StoreResult<BlockingSession> {
     let id = session.number(0)?;
     let user = session.text(1)?;
     let host = session.text(2)?;
-    let state = match session.bytes(3)? {
-        b"Sleep" => "idle in transaction",
-        _ => "active",
-    };
+    let state = state_of(session.bytes(3)?);
     // On MariaDB, all transactions that haven't written anything have the ID zero.
     let is_ambiguous = session.number(4)? == 1 && !is_alone;
     let doubt = if is_ambiguous { ", may be unrelated" } else { "" };
@@ -142,4 +146,48 @@ fn describe(session: &Row, is_alone: bool) -> StoreResult<BlockingSession> {
     let age = session.number(5)?;
     let details = format!("{user}@{host}, {state}{doubt}");
     Ok(BlockingSession::new(name, details, Some(Duration::from_secs(age))))
+}
+
+/// Does the job of [`blockers_of`] on a MySQL whose `information_schema` can't list sessions. It needs
+/// the same privileges, but doesn't learn how old a transaction is.
+async fn find_in_process_list(pool: &Arc<Pool>, tag: &str) -> StoreResult<Vec<BlockingSession>> {
+    const ID: usize = 0;
+    const USER: usize = 1;
+    const HOST: usize = 2;
+    const COMMAND: usize = 4;
+    const INFO: usize = 7;
+
+    // `FULL` would transfer every running statement in its entirety, but the tag is at the start.
+    let sessions = pool.read(Statement::new("SHOW PROCESSLIST")).await?;
+    let start = format!("SELECT 1 AS {tag}");
+    let is_waiter = |row: &&Row| row.bytes(INFO).is_ok_and(|sql| sql.starts_with(start.as_bytes()));
+    let Some(waiter) = sessions.iter().find(is_waiter) else {
+        return Ok(Vec::new());
+    };
+    let thread_of = |row: &Row| Ok(format!("PS_THREAD_ID({})", row.number(ID)?));
+    let threads: Vec<_> = sessions.iter().map(thread_of).collect::<StoreResult<_>>()?;
+    // `FIELD` returns a thread's position in the list, counting from 1, or 0 if it isn't listed.
+    let select = Statement::new(format!(
+        "SELECT DISTINCT FIELD(blocking_thread_id, {}) FROM performance_schema.data_lock_waits \
+         WHERE requesting_thread_id = {} AND blocking_thread_id NOT IN \
+         (SELECT requesting_thread_id FROM performance_schema.data_lock_waits)",
+        threads.join(", "),
+        thread_of(waiter)?
+    ));
+
+    let mut blockers = Vec::new();
+    for row in pool.read(select).await? {
+        let index = usize::try_from(row.number(0)?).ok().and_then(|it| it.checked_sub(1));
+        if let Some(session) = index.and_then(|index| sessions.get(index)) {
+            let name = format!("connection {}", session.number(ID)?);
+            let state = state_of(session.bytes(COMMAND)?);
+            let details = format!("{}@{}, {state}", session.text(USER)?, session.text(HOST)?);
+            blockers.push(BlockingSession::new(name, details, None));
+        }
+    }
+    Ok(blockers)
+}
+
+fn state_of(command: &[u8]) -> &'static str {
+    if command == b"Sleep" { "idle in transaction" } else { "active" }
 }

@@ -112,6 +112,9 @@ pub(crate) enum Class {
     /// The schema or the server's settings don't support the statement.
     Unsupported,
     TooManyConnections,
+    /// On MySQL 9, `information_schema.processlist` and `innodb_trx` fail this way while a session's
+    /// statement contains raw bytes or an emoji.
+    Unconvertible,
     /// Anything else, such as a shutdown or a full disk.
     Other,
 }
@@ -130,9 +133,12 @@ impl Class {
                  create the tables"
             }
             Self::TooManyConnections => "; raise the server's connection limit",
-            Self::Conflict | Self::MissingTable | Self::Login | Self::Unsupported | Self::Other => {
-                ""
-            }
+            Self::Conflict
+            | Self::MissingTable
+            | Self::Login
+            | Self::Unsupported
+            | Self::Unconvertible
+            | Self::Other => "",
         }
     }
 }
@@ -151,7 +157,7 @@ impl ServerError {
     pub(crate) fn classify(self, if_unknown: ErrorKind) -> StoreError {
         let kind = match self.class() {
             Class::Privilege | Class::Unsupported => ErrorKind::Rejected,
-            Class::Other => if_unknown,
+            Class::Unconvertible | Class::Other => if_unknown,
             Class::Conflict
             | Class::MissingTable
             | Class::MissingDatabase
@@ -178,6 +184,7 @@ impl ServerError {
             1044 | 1142 | 1143 | 1227 => Class::Privilege,
             1054 | 1064 | 1153 | 1193 | 1264 | 1286 | 1406 | 1665 => Class::Unsupported,
             1040 | 1203 | 1226 => Class::TooManyConnections,
+            3854 => Class::Unconvertible,
             _ => Class::Other,
         }
     }

@@ -403,7 +403,7 @@ async fn execute(
 
 /// Returns whether the connection must be replaced.
 fn is_fatal(error: &StoreError) -> bool {
-    !matches!(Class::of(error), Some(Class::Conflict | Class::MissingTable))
+    !matches!(Class::of(error), Some(Class::Conflict | Class::MissingTable | Class::Unconvertible))
 }
 
 /// Waits before retrying after a conflict. The jitter keeps any one writer from starving.

@@ -9,7 +9,7 @@ use sqlx::Executor as _;
 use crate::config::MySqlConfig;
 use crate::connection::Connection;
 use crate::connector::Connector;
-use crate::error::{ConnectError, ServerError, classify};
+use crate::error::{Class, ConnectError, ServerError, classify};
 use crate::schema;
 use crate::server::{Server, Unsupported};
 use crate::statement::{Row, Statement};
@@ -28,7 +28,9 @@ pub enum Answer {
     Rows(Vec<Vec<String>>),
     /// The query waited too long for a lock.
     LockTimeout,
-    /// Any other error, such as a missing table or privilege.
+    /// The user lacks a privilege.
+    Denied,
+    /// Any other error, such as a missing table.
     Refused,
 }
 
@@ -53,6 +55,11 @@ impl Probe {
         self.server.unsupported
     }
 
+    /// Returns the prefix of the store's tables.
+    pub fn prefix(&self) -> &str {
+        &self.config.prefix
+    }
+
     /// Returns the names of the store's tables.
     pub fn tables(&self) -> Vec<String> {
         schema::table_names(&self.config.prefix)
@@ -71,6 +78,7 @@ impl Probe {
             };
             match ServerError::of(&error) {
                 Some(error) if error.is_lock_timeout() => Ok(Answer::LockTimeout),
+                Some(error) if error.class() == Class::Privilege => Ok(Answer::Denied),
                 Some(_) => Ok(Answer::Refused),
                 None => Err(ConnectError::from_store(
                     self.config.address(),
@@ -86,7 +94,7 @@ impl Answer {
     pub fn rows(self) -> Option<Vec<Vec<String>>> {
         match self {
             Self::Rows(rows) => Some(rows),
-            Self::LockTimeout | Self::Refused => None,
+            Self::LockTimeout | Self::Denied | Self::Refused => None,
         }
     }
 }

@@ -8,6 +8,9 @@ pub(super) const PERSISTENCE: Duration = Duration::from_secs(2);
 pub(super) const EFFECT: &str =
     "This lock blocks Coordinator's requests, so leases can expire and new ones can't be acquired.";
 
+pub(super) const STALL_EFFECT: &str =
+    "Grants and renewals block until commits resume, so leases can expire.";
+
 /// Statements that take strong locks.
 const MAINTENANCE: [&str; 14] = [
     "ALTER", "ANALYZE", "BACKUP", "CLUSTER", "CREATE", "DROP", "FLUSH", "LOCK", "OPTIMIZE",

@@ -3,6 +3,7 @@
 mod locks;
 mod pgpool;
 mod quarantine;
+mod standbys;
 mod vacuum;
 
 use std::time::{Duration, UNIX_EPOCH};
@@ -16,6 +17,7 @@ use coordinator_node::postgres::{
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use self::standbys::Standbys;
 use super::common::{self, Member, NO_START, list};
 use super::hosts::{self, Role};
 use super::report::{Level, Report};
@@ -39,13 +41,14 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         None => pooler(report, path, server),
     }
 
-    let is_locked = locks::examine(report, probe, config).await?;
+    let standbys = Standbys::read(probe).await?;
+    let is_locked = locks::examine(report, probe, config, standbys).await?;
     let is_usable = !is_locked && schema(report, probe, config, server).await?;
     let waits_for_ttl = is_usable && identity(report, probe, config).await?;
     if config.trust_empty_store {
         common::trusts_empty_store(report);
     }
-    standbys(report, probe).await?;
+    standbys.examine(report, probe).await?;
     common::guarantees(report, &probe.guarantees().await?);
 
     // Don't suggest `direct=true` behind Pgpool-II.
@@ -87,18 +90,6 @@ async fn roles(config: &PostgresConfig) -> Result<Vec<(String, Result<Role>)>> {
         roles.push((host, role(probe).await));
     }
     Ok(roles)
-}
-
-async fn standbys(report: &mut Report, probe: &Probe) -> Result<()> {
-    let Standbys { required, connected } =
-        row(probe, include_str!("postgres/standbys.sql")).await?;
-    if connected < required {
-        report
-            .problem("writes", format!("{connected} of {required} required synchronous standbys are connected"))
-            .means("Grants and renewals block until enough standbys are connected.")
-            .fix("start the standby, and check that `synchronous_standby_names` lists its `application_name`");
-    }
-    Ok(())
 }
 
 /// Returns `None` if the server is unusable, in which case further checks are pointless.
@@ -357,12 +348,6 @@ struct Server {
 struct Host {
     is_standby: bool,
     run: String,
-}
-
-#[derive(Deserialize)]
-struct Standbys {
-    required: u64,
-    connected: u64,
 }
 
 /// Durations are in milliseconds.

@@ -8,13 +8,13 @@ use coordinator_backend_kit::__private::{Blocked, observe_blocked};
 use coordinator_core::{LeaseGuard as _, ShardGuard as _};
 use coordinator_mysql::{Fence as _, FenceError, SaveIn as _};
 use futures_util::FutureExt as _;
-use sqlx::{Connection as _, Executor as _, MySqlConnection};
+use sqlx::{Connection as _, Executor as _, MySqlConnection, Row as _};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::fence::Guard;
 use crate::interceptor::{Interceptor, is_write};
-use crate::sandbox::{LONG, Sandbox, claim, connect, take, until};
+use crate::sandbox::{LONG, Sandbox, claim, connect, private_server, take, until};
 
 /// Opens a connection that isn't in a pool, and returns it with its ID.
 async fn connection(sandbox: &Sandbox<'_>) -> (MySqlConnection, u64) {
@@ -56,6 +56,36 @@ async fn a_blocked_takeover_names_the_transaction_which_can_still_commit() {
     tx.commit().await.unwrap();
     assert_eq!(sandbox.number("SELECT COUNT(*) FROM $_effect").await, 1);
     take(&locks, "k").await;
+}
+
+/// F3: on MySQL 9, such a statement makes `information_schema` fail to list sessions and transactions.
+#[tokio::test]
+async fn a_blocked_takeover_names_the_transaction_while_a_statement_contains_an_emoji() {
+    // The statement would disturb other tests that list sessions.
+    let Some(server) = private_server(&["--performance-schema=ON"]) else {
+        return;
+    };
+    let sandbox = Sandbox::on(&server);
+    let (locks, (mut holder, id)) = (sandbox.locks().await, connection(&sandbox).await);
+    let (held, token) = take(&locks, "k").await;
+    let mut tx = holder.begin().await.unwrap();
+    Guard::new("k", token, locks.store()).fence(&mut tx).await.unwrap();
+    locks.release(&held, token, None).await.unwrap();
+
+    let (mut bystander, _) = connection(&sandbox).await;
+    let statement = "SELECT '\u{1f600}', SLEEP(600)";
+    let named = async {
+        until(async || {
+            let sessions = sandbox.pool.fetch_all("SHOW PROCESSLIST").await.unwrap();
+            sessions.iter().any(|it| it.get_unchecked::<Option<&str>, _>(6) == Some("User sleep"))
+        })
+        .await;
+        until_named(id, async || locks.acquire(&claim("k")).await.unwrap_err().to_string()).await;
+    };
+    tokio::select! {
+        result = bystander.execute(statement) => panic!("the statement ended: {result:?}"),
+        () = named => {}
+    }
 }
 
 /// F3: a caller with a short TTL times out before the request fails, and before a write would.

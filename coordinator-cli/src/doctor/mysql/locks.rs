@@ -10,8 +10,8 @@ use anyhow::Result;
 use coordinator_node::mysql::__private::{Answer, Probe};
 use tokio::time::sleep;
 
-use super::sessions::{Holders, Session, Sessions};
-use crate::doctor::blocking::{EFFECT, PERSISTENCE};
+use super::sessions::{Holders, Session, Sessions, Transactions};
+use crate::doctor::blocking::{EFFECT, PERSISTENCE, STALL_EFFECT};
 use crate::doctor::common::list;
 use crate::doctor::report::Report;
 
@@ -22,10 +22,15 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 const SAMPLE_ROWS: &str =
     "SELECT HEX(id) FROM {p}_record WHERE kind IN ('lease', 'member') LIMIT 3";
 
+const UNREADABLE: &str = "the server's sessions can't be read";
+const LIST_SESSIONS: &str = "run `SHOW FULL PROCESSLIST` as an administrator";
+
 enum Writes {
     Free,
     TableLocked(String),
     CommitsBlocked,
+    /// Commits are waiting for a semisynchronous replica.
+    CommitsStalled,
     /// The tables or the privileges are missing, which other checks report.
     Untested,
 }
@@ -35,6 +40,14 @@ pub(super) async fn examine(report: &mut Report, probe: &mut Probe) -> Result<bo
     let table = match test_writes(probe).await? {
         Writes::TableLocked(table) => Some(table),
         Writes::CommitsBlocked => None,
+        Writes::CommitsStalled => {
+            report.reached = true;
+            report
+                .problem("writes", "commits are stalled, waiting for a semisynchronous replica")
+                .means(format!("{STALL_EFFECT} The remaining checks were not run."))
+                .fix("bring the replica back; don't kill the waiting sessions, because later commits would wait too");
+            return Ok(true);
+        }
         Writes::Free => {
             examine_rows(report, probe).await?;
             return Ok(false);
@@ -59,6 +72,10 @@ pub(super) async fn examine(report: &mut Report, probe: &mut Probe) -> Result<bo
 
     let mut found = vec![symptom];
     let mut fix = Vec::new();
+    if !sessions.is_readable {
+        found.push(format!("{UNREADABLE}, so a queued statement could be the cause"));
+        fix.push(format!("first {LIST_SESSIONS}, and cancel any DDL that is waiting for a lock"));
+    }
     if let Some(first) = queued.first() {
         found.push(format!("requests are queued behind {}", describe(&queued)));
         fix.push(format!("cancel the waiting statement with `KILL QUERY {}`", first.id));
@@ -67,12 +84,14 @@ pub(super) async fn examine(report: &mut Report, probe: &mut Probe) -> Result<bo
         let names: Vec<_> = roots.iter().map(|id| name(&sessions, *id)).collect();
         found.push(format!("the lock is held by {}", list(&names)));
         fix.push(format!("let the holder finish, or end it with `KILL {root}`"));
-    } else {
+    } else if sessions.is_readable {
         let mut suspects = suspects(&sessions, &queued);
-        if holders.weak.is_empty() {
+        if !holders.weak.is_empty() {
+            suspects.retain(|session| holders.weak.contains(&session.id));
+        }
+        if holders.weak.is_empty() || suspects.is_empty() {
             fix.push(how_to_see_holders(probe, &sessions));
         } else {
-            suspects.retain(|session| holders.weak.contains(&session.id));
             fix.push("let the holder finish, or end it with `KILL`".to_owned());
         }
         found.push(possible_holders(&sessions, &suspects));
@@ -87,19 +106,37 @@ pub(super) async fn examine(report: &mut Report, probe: &mut Probe) -> Result<bo
 
 /// Finds a transaction that has locked a table row by row, as `CREATE TABLE … AS SELECT` does.
 async fn examine_rows(report: &mut Report, probe: &mut Probe) -> Result<()> {
-    if !is_any_row_locked(probe).await? {
-        report.ok("locks", "no session is blocking Coordinator's tables");
+    let is_locked = is_any_row_locked(probe).await?;
+    let sessions = Sessions::read(probe).await?;
+    if !is_locked {
+        if sessions.is_readable {
+            report.ok("locks", "no session is blocking Coordinator's tables");
+        } else {
+            report
+                .note("locks", format!("Coordinator's tables aren't locked, but {UNREADABLE}"))
+                .means("A backup or a replica that blocks commits would go unnoticed.")
+                .fix(LIST_SESSIONS);
+        }
         return Ok(());
     }
-    let sessions = Sessions::read(probe).await?;
+
     let mut suspects = suspects(&sessions, &[]);
-    let mut fix = "commit the holder's transaction, or end it with `KILL`".to_owned();
-    if sessions.sees_everyone {
+    if sessions.transactions != Transactions::Unknown {
         suspects.retain(|session| session.rows_locked.is_some_and(|rows| rows > 0));
         suspects.sort_by_key(|session| Reverse(session.rows_locked));
-    } else {
-        fix.push_str("; to identify the holder, grant `PROCESS`");
     }
+    let end = "commit the holder's transaction, or end it with `KILL`";
+    let fix = if !sessions.is_readable {
+        format!("to identify the holder, {LIST_SESSIONS}")
+    } else if !sessions.sees_everyone {
+        format!("{end}; to identify the holder, grant `PROCESS`")
+    } else if sessions.transactions == Transactions::Unknown {
+        format!(
+            "{end}; to identify the holder, enable the Performance Schema and grant `SELECT` on it"
+        )
+    } else {
+        end.to_owned()
+    };
     let holders = possible_holders(&sessions, &suspects);
     report
         .problem(
@@ -144,23 +181,34 @@ async fn test_writes(probe: &mut Probe) -> Result<Writes> {
             match answer {
                 Answer::Rows(_) => {}
                 Answer::LockTimeout => return Ok(Writes::TableLocked(table)),
-                Answer::Refused => outcome = Writes::Untested,
+                Answer::Denied | Answer::Refused => outcome = Writes::Untested,
             }
         }
     }
-    // The last stage of a MariaDB backup only blocks commits.
-    if is_any_commit_blocked(probe).await? {
-        sleep(PERSISTENCE).await;
-        if is_any_commit_blocked(probe).await? {
-            return Ok(Writes::CommitsBlocked);
-        }
-    }
-    Ok(outcome)
+    Ok(test_commits(probe).await?.unwrap_or(outcome))
 }
 
-async fn is_any_commit_blocked(probe: &mut Probe) -> Result<bool> {
-    let sessions = Sessions::read(probe).await?;
-    Ok(sessions.by_id.values().any(Session::is_waiting_to_commit))
+/// Detects what only holds up commits: the last stage of a MariaDB backup, or a missing replica.
+async fn test_commits(probe: &mut Probe) -> Result<Option<Writes>> {
+    let is_blocked =
+        |sessions: &Sessions| sessions.by_id.values().any(Session::is_waiting_to_commit);
+    let earlier = Sessions::read(probe).await?;
+    if !is_blocked(&earlier) && !earlier.by_id.values().any(Session::is_waiting_for_replica) {
+        return Ok(None);
+    }
+    sleep(PERSISTENCE).await;
+    let later = Sessions::read(probe).await?;
+    // Healthy commits wait for the replica too, but not for long.
+    let is_stalled = |session: &Session| {
+        session.is_waiting_for_replica()
+            && session.seconds >= PERSISTENCE.as_secs()
+            && earlier.by_id.get(&session.id).is_some_and(Session::is_waiting_for_replica)
+    };
+    Ok(if later.by_id.values().any(is_stalled) {
+        Some(Writes::CommitsStalled)
+    } else {
+        (is_blocked(&earlier) && is_blocked(&later)).then_some(Writes::CommitsBlocked)
+    })
 }
 
 /// Returns the sessions at the head of the queue, if the server reveals them.
@@ -202,7 +250,8 @@ fn suspects<'a>(sessions: &'a Sessions, queued: &[&Session]) -> Vec<&'a Session>
         sessions.by_id.values().filter(|session| !session.is_waiting()).collect();
     let is_busy = |session: &Session| session.rows_locked.is_some() || !session.is_idle;
     // Queued DDL is usually waiting for a transaction, whereas `LOCK TABLES` outlives one.
-    if !queued.is_empty() && suspects.iter().any(|session| is_busy(session)) {
+    let sees_transactions = sessions.transactions == Transactions::All;
+    if !queued.is_empty() && sees_transactions && suspects.iter().any(|session| is_busy(session)) {
         suspects.retain(|session| is_busy(session));
     }
     suspects.sort_by_key(|session| {
@@ -214,6 +263,7 @@ fn suspects<'a>(sessions: &'a Sessions, queued: &[&Session]) -> Vec<&'a Session>
 fn possible_holders(sessions: &Sessions, suspects: &[&Session]) -> String {
     let names = describe(suspects);
     match suspects {
+        _ if !sessions.is_readable => format!("the holder is unknown, because {UNREADABLE}"),
         [] => "its holder isn't visible to this user".to_owned(),
         _ if sessions.sees_everyone => format!("the holder is unknown, but may be {names}"),
         _ => format!("the holder may be another user's session, or {names}"),

@@ -4,18 +4,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use anyhow::Result;
-use coordinator_node::mysql::__private::Probe;
+use coordinator_node::mysql::__private::{Answer, Probe};
 
 use crate::doctor::blocking::{is_maintenance, keyword};
 
-/// Without the `PROCESS` privilege, this only lists the user's own sessions.
-const SESSIONS: &str = "SELECT id, user, host, command, time, state, LEFT(info, 1000), \
-    LOCATE('{p}_', info) > 0 FROM information_schema.processlist \
-    WHERE id <> CONNECTION_ID() AND command NOT IN ('Daemon', 'Connect') \
-    AND command NOT LIKE 'Binlog%' AND user <> 'system user'";
+/// Both queries return the same columns. Without the `PROCESS` privilege, they only list the user's own
+/// sessions.
+///
+/// On MySQL 9, the first fails while any statement contains raw bytes or an emoji, as Coordinator's
+/// queued requests do. The second is only a fallback, because a proxy may answer it with its own sessions.
+const SESSIONS: [&str; 2] = [
+    "SELECT id, user, host, db, command, time, state, LEFT(info, 65535) FROM information_schema.processlist",
+    "SHOW FULL PROCESSLIST",
+];
 
 const TRANSACTIONS: &str =
     "SELECT trx_mysql_thread_id, trx_rows_locked FROM information_schema.innodb_trx";
+
+/// Stands in for [`TRANSACTIONS`], which fails on MySQL 9 just as [`SESSIONS`] does. It omits the
+/// transactions that have locked no rows.
+const ROW_LOCKS: &str = "SELECT processlist_id, COUNT(*) FROM performance_schema.data_locks \
+    JOIN performance_schema.threads USING (thread_id) \
+    WHERE lock_type = 'RECORD' AND lock_status = 'GRANTED' GROUP BY processlist_id";
 
 /// Each query lists the locks on the store's tables and on the whole server. The first needs the
 /// Performance Schema, and the second needs a MariaDB plugin.
@@ -46,7 +56,7 @@ pub(super) struct Session {
     state: String,
     keyword: Option<&'static str>,
     mentions_store: bool,
-    /// `None` if the session has no transaction, or if this user can't see it.
+    /// `None` if the session has no transaction, or if it can't be seen.
     pub(super) rows_locked: Option<u64>,
 }
 
@@ -54,6 +64,17 @@ pub(super) struct Sessions {
     pub(super) by_id: BTreeMap<u64, Session>,
     /// Whether the user has the `PROCESS` privilege.
     pub(super) sees_everyone: bool,
+    /// Whether the server listed its sessions at all.
+    pub(super) is_readable: bool,
+    pub(super) transactions: Transactions,
+}
+
+/// Which transactions [`Session::rows_locked`] reveals.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Transactions {
+    All,
+    WithRowLocks,
+    Unknown,
 }
 
 /// The IDs of the sessions that hold metadata locks.
@@ -67,17 +88,36 @@ pub(super) struct Holders {
 
 impl Sessions {
     pub(super) async fn read(probe: &mut Probe) -> Result<Self> {
-        let transactions = probe.query(TRANSACTIONS).await?.rows();
-        let rows_locked: BTreeMap<_, _> = transactions
+        let answer = probe.query(TRANSACTIONS).await?;
+        let sees_everyone = !matches!(answer, Answer::Denied);
+        let (transactions, counts) = match answer.rows() {
+            Some(rows) => (Transactions::All, rows),
+            None => match probe.query(ROW_LOCKS).await?.rows() {
+                // A disabled Performance Schema is empty.
+                Some(rows) if !rows.is_empty() => (Transactions::WithRowLocks, rows),
+                _ => (Transactions::Unknown, Vec::new()),
+            },
+        };
+        let rows_locked: BTreeMap<_, _> = counts
             .iter()
-            .flatten()
             .filter_map(|row| Some((row.first()?, row.get(1)?.parse::<u64>().ok()?)))
             .collect();
+
+        let own_id =
+            probe.query("SELECT CONNECTION_ID()").await?.rows().unwrap_or_default().concat();
+        let table_prefix = format!("{}_", probe.prefix());
+        let rows = process_list(probe).await?;
         let mut by_id = BTreeMap::new();
-        for row in probe.query(SESSIONS).await?.rows().unwrap_or_default() {
-            let [id, user, host, command, time, state, sql, mentions] = &row[..] else {
+        for row in rows.iter().flatten() {
+            let [id, user, host, _, command, time, state, sql, ..] = &row[..] else {
                 continue;
             };
+            let is_internal = matches!(command.as_str(), "Daemon" | "Connect")
+                || command.starts_with("Binlog")
+                || user == "system user";
+            if is_internal || own_id.contains(id) {
+                continue;
+            }
             let session = Session {
                 id: id.parse()?,
                 account: format!("{user}@{host}"),
@@ -85,13 +125,22 @@ impl Sessions {
                 seconds: time.parse().unwrap_or(0),
                 state: state.clone(),
                 keyword: keyword(sql),
-                mentions_store: mentions == "1",
+                mentions_store: sql.to_ascii_lowercase().contains(&table_prefix),
                 rows_locked: rows_locked.get(id).copied(),
             };
             by_id.insert(session.id, session);
         }
-        Ok(Self { by_id, sees_everyone: transactions.is_some() })
+        Ok(Self { by_id, sees_everyone, is_readable: rows.is_some(), transactions })
     }
+}
+
+async fn process_list(probe: &mut Probe) -> Result<Option<Vec<Vec<String>>>> {
+    for query in SESSIONS {
+        if let Some(rows) = probe.query(query).await?.rows() {
+            return Ok(Some(rows));
+        }
+    }
+    Ok(None)
 }
 
 impl Holders {
@@ -132,6 +181,11 @@ impl Session {
 
     pub(super) fn is_waiting_for_flush(&self) -> bool {
         self.state == "Waiting for table flush"
+    }
+
+    /// Returns whether a commit is waiting for a semisynchronous replica.
+    pub(super) fn is_waiting_for_replica(&self) -> bool {
+        self.state.starts_with("Waiting for semi-sync ACK")
     }
 
     /// Returns whether a backup keeps this session from committing, or from writing to the store.

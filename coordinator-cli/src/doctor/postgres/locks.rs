@@ -11,7 +11,8 @@ use coordinator_node::postgres::{PostgresConfig, Probe, migration_sql};
 use serde::Deserialize;
 
 use super::rows;
-use crate::doctor::blocking::{EFFECT, PERSISTENCE, keyword};
+use super::standbys::{STALL_FIX, STALLED, Standbys};
+use crate::doctor::blocking::{EFFECT, PERSISTENCE, STALL_EFFECT, keyword};
 use crate::doctor::common::list;
 use crate::doctor::report::Report;
 
@@ -42,26 +43,36 @@ struct Session {
     /// The age of the transaction, in seconds.
     age: Option<i64>,
     statement: Option<String>,
+    awaits_standby: bool,
     blocked_by: Vec<i32>,
 }
 
-struct Sessions(BTreeMap<i32, Session>);
+struct Sessions {
+    by_pid: BTreeMap<i32, Session>,
+    standbys: Standbys,
+}
 
 /// Returns whether a table is locked, in which case reading it could block.
 pub(super) async fn examine(
     report: &mut Report,
     probe: &Probe,
     config: &PostgresConfig,
+    standbys: Standbys,
 ) -> Result<bool> {
     let mut locks = lasting_locks(probe, config).await?;
+    let sessions = Sessions::read(probe, standbys).await?;
+    // A process terminates its own stalled sessions, so a holder may be gone by now.
+    locks.retain(|lock| !lock.is_row || sessions.by_pid.contains_key(&lock.pid));
     if locks.is_empty() {
         report.ok("locks", "no session is blocking Coordinator's tables");
         return Ok(false);
     }
-    let sessions = Sessions::read(probe).await?;
     let is_locked = locks.iter().any(|lock| !lock.is_row);
     if is_locked {
         locks.retain(|lock| !lock.is_row);
+    } else {
+        let stalled: Vec<_> = locks.extract_if(.., |lock| sessions.is_stalled(lock.pid)).collect();
+        report_stalled_rows(report, &stalled);
     }
     for locks in locks.chunk_by(|a, b| a.pid == b.pid) {
         if is_locked {
@@ -112,7 +123,7 @@ fn report_tables(report: &mut Report, sessions: &Sessions, locks: &[Lock]) {
         .filter(|lock| lock.granted == first.granted && lock.mode == first.mode)
         .collect();
     let tables = table_names(&same_kind);
-    let session = sessions.0.get(&first.pid);
+    let session = sessions.by_pid.get(&first.pid);
     let name = sessions.name(first.pid);
     let verb = if first.granted { "holds" } else { "is waiting for" };
     let mut found = format!("{name} {verb} {} on {tables}", first.mode);
@@ -125,10 +136,14 @@ fn report_tables(report: &mut Report, sessions: &Sessions, locks: &[Lock]) {
         Some(root) => format!(
             "cancel the waiting statement with `select pg_cancel_backend({})`, or {}",
             first.pid,
-            how_to_end(root.pid)
+            sessions.how_to_end(root.pid)
         ),
-        None => format!("let it finish, or {}", how_to_end(first.pid)),
+        None => format!("let it finish, or {}", sessions.how_to_end(first.pid)),
     };
+    if sessions.is_stalled(roots.first().map_or(first.pid, |root| root.pid)) {
+        found = format!("{found}; {STALLED}");
+        STALL_FIX.clone_into(&mut fix);
+    }
     let named: Vec<_> = roots.into_iter().chain(session).collect();
     fix.extend(privilege_hint(&named));
     report
@@ -142,9 +157,20 @@ fn report_rows(report: &mut Report, sessions: &Sessions, locks: &[Lock]) {
     let pid = locks[0].pid;
     let name = sessions.name(pid);
     let tables = table_names(&locks.iter().collect::<Vec<_>>());
-    let mut fix = format!("let it finish, or {}", how_to_end(pid));
-    fix.extend(privilege_hint(sessions.0.get(&pid).as_slice()));
+    let mut fix = format!("let it finish, or {}", sessions.how_to_end(pid));
+    fix.extend(privilege_hint(sessions.by_pid.get(&pid).as_slice()));
     report.problem("locks", format!("{name} has locked rows of {tables}")).means(EFFECT).fix(fix);
+}
+
+/// Reports the row locks of the commits that are waiting for a standby, which are usually Coordinator's.
+fn report_stalled_rows(report: &mut Report, locks: &[Lock]) {
+    if !locks.is_empty() {
+        let tables = table_names(&locks.iter().collect::<Vec<_>>());
+        report
+            .problem("locks", format!("rows of {tables} stay locked because {STALLED}"))
+            .means(STALL_EFFECT)
+            .fix(STALL_FIX);
+    }
 }
 
 fn table_names(locks: &[&Lock]) -> String {
@@ -157,14 +183,6 @@ fn describe(sessions: &[&Session]) -> String {
     list(&names)
 }
 
-fn how_to_end(pid: i32) -> String {
-    if pid == PREPARED {
-        "run `commit prepared` or `rollback prepared`".to_owned()
-    } else {
-        format!("run `select pg_terminate_backend({pid})`")
-    }
-}
-
 fn privilege_hint(sessions: &[&Session]) -> Option<&'static str> {
     sessions
         .iter()
@@ -173,13 +191,34 @@ fn privilege_hint(sessions: &[&Session]) -> Option<&'static str> {
 }
 
 impl Sessions {
-    async fn read(probe: &Probe) -> Result<Self> {
+    async fn read(probe: &Probe, standbys: Standbys) -> Result<Self> {
         let sessions: Vec<Session> = rows(probe, include_str!("lock_sessions.sql")).await?;
-        Ok(Self(sessions.into_iter().map(|session| (session.pid, session)).collect()))
+        let by_pid = sessions.into_iter().map(|session| (session.pid, session)).collect();
+        Ok(Self { by_pid, standbys })
+    }
+
+    /// Returns whether a session can't commit until a standby responds.
+    fn is_stalled(&self, pid: i32) -> bool {
+        self.by_pid.get(&pid).is_some_and(|session| session.awaits_standby)
+            || (self.is_hidden(pid) && self.standbys.are_missing())
+    }
+
+    fn is_hidden(&self, pid: i32) -> bool {
+        self.by_pid.get(&pid).is_some_and(|session| session.state.is_none())
+    }
+
+    fn how_to_end(&self, pid: i32) -> String {
+        if pid == PREPARED {
+            "run `commit prepared` or `rollback prepared`".to_owned()
+        } else if self.is_hidden(pid) && self.standbys.are_required() {
+            "check whether commits are stalled, waiting for a synchronous standby".to_owned()
+        } else {
+            format!("run `select pg_terminate_backend({pid})`")
+        }
     }
 
     fn name(&self, pid: i32) -> String {
-        self.0.get(&pid).map_or_else(|| format!("pid {pid}"), Session::to_string)
+        self.by_pid.get(&pid).map_or_else(|| format!("pid {pid}"), Session::to_string)
     }
 
     /// Returns the sessions at the head of the queue that `pid` is waiting in.
@@ -188,7 +227,7 @@ impl Sessions {
         let mut visited = BTreeSet::from([pid]);
         let mut pending = vec![pid];
         while let Some(next) = pending.pop() {
-            let Some(session) = self.0.get(&next) else {
+            let Some(session) = self.by_pid.get(&next) else {
                 continue;
             };
             if session.blocked_by.is_empty() && next != pid {

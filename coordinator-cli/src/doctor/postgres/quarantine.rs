@@ -7,7 +7,8 @@ use coordinator_core::{QuarantineCause, QuarantineStatus, StoreStatus};
 use coordinator_node::postgres::Probe;
 use serde::Deserialize;
 
-use super::{Identity, Standbys, row};
+use super::standbys::Standbys;
+use super::{Identity, row};
 use crate::doctor::common;
 use crate::doctor::report::Report;
 
@@ -35,7 +36,7 @@ pub(super) async fn examine(report: &mut Report, probe: &Probe, identity: &Ident
 }
 
 async fn replication(report: &mut Report, probe: &Probe) -> Result<()> {
-    let Standbys { required, .. } = row(probe, include_str!("standbys.sql")).await?;
+    let required = Standbys::read(probe).await?.required;
     let Replication { synchronous_commit, standbys } =
         row(probe, include_str!("replication.sql")).await?;
     if standbys > required {

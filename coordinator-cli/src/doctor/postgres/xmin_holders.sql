@@ -28,6 +28,8 @@ with running as (
         (backend_xid, true), (case when datname = current_database() then backend_xmin end, false)
     ) as held (xid, is_write)
     where usename is not null and pid <> pg_backend_pid() and pid not in (select pid from pg_stat_progress_vacuum)
+        -- Another check reports stalled commits.
+        and wait_event is distinct from 'SyncRep'
 )
 select distinct on (remedy, name) name, xid::text, age(xid), is_detached, remedy
 from holder

@@ -107,6 +107,54 @@ fn a_transaction_that_keeps_rows_locked_is_named() {
 }
 
 #[test]
+fn commits_that_wait_for_a_standby_are_stalled_and_must_not_be_terminated() {
+    let Some(server) = migrated_server() else {
+        return;
+    };
+    let url = format!("{}?trust_empty_store=true", server.url());
+    let app = format!("postgres://app:hunter2@{}/postgres", server.address());
+    Lab::new().expect(&format!("--backend {url} exec --lock a -- true"), 0, "");
+    let until = |sql: &str| {
+        let deadline = Instant::now() + MAX_WAIT;
+        while psql(&server, &format!("select exists (select from {sql})")) != "t" {
+            assert!(Instant::now() < deadline, "{sql}");
+        }
+    };
+    let expect = |url: &str, words: &str| {
+        let text = run(&["doctor", "--json", "--backend", url], 1);
+        assert!(text.contains(words) && !text.contains("pg_terminate_backend"), "{text}");
+    };
+
+    let mut standby = Postgres::standby_of(&server, server.port(), &[]).unwrap();
+    server.set(&[("synchronous_standby_names", "*")]).unwrap();
+    server.reload().unwrap();
+    until("pg_stat_replication where sync_state = 'sync'");
+    // A standby that hangs still looks connected.
+    standby.freeze().unwrap();
+    let _unrelated = session(&server, "create table orders ()");
+    until("pg_stat_activity where wait_event = 'SyncRep'");
+    doctor(&url, 1).has("ok", "locks", "no session").has(
+        "problem",
+        "writes",
+        "commits are stalled",
+    );
+
+    let _renewal = session(&server, "update coordinator.row_lease set key = key");
+    until("pg_stat_activity where wait_event = 'SyncRep' and query like 'update%'");
+    expect(&url, "stay locked because commits are stalled");
+    // This role can't see what the session is waiting for.
+    expect(&app, "check whether commits are stalled");
+
+    psql(&server, "select pg_terminate_backend(pid) from pg_stat_replication");
+    until("pg_database where not exists (select from pg_stat_replication)");
+    expect(&app, "stay locked because commits are stalled");
+    let _vacuum = session(&server, "vacuum full coordinator.row_lease");
+    until_waiting(&server, "relation", 1);
+    expect(&url, "running VACUUM");
+    standby.thaw().unwrap();
+}
+
+#[test]
 fn a_series_of_short_table_locks_is_not_a_problem() {
     let Some(server) = migrated_server() else {
         return;

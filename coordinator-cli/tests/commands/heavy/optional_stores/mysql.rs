@@ -1,7 +1,10 @@
 //! The bus, logins and inspection on MySQL.
 
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::thread;
 use std::time::Instant;
 
 use coordinator_servers::skip::found;
@@ -38,6 +41,7 @@ impl Private {
         };
         let mut command = Command::new(&self.client);
         command.env("MYSQL_PWD", password).arg("--no-defaults");
+        command.arg("--default-character-set=utf8mb4");
         command.args(["-NBn", "-h", host, "-P", port, "-u", user, "-D", database]);
         command
     }
@@ -60,6 +64,47 @@ impl Private {
         }
     }
 
+    /// Waits until this many sessions are in a state. Unlike `information_schema`, this works whatever
+    /// their statements contain.
+    fn until_in_state(&self, state: &str, count: usize) {
+        let deadline = Instant::now() + MAX_WAIT;
+        while self.run("SHOW PROCESSLIST").matches(state).count() != count {
+            assert!(Instant::now() < deadline, "{state}");
+        }
+    }
+
+    /// Returns a URL through which every statement that contains one of `words` fails.
+    fn url_that_refuses(&self, words: &'static [&'static str]) -> String {
+        let url = self.server.url();
+        let address = url.rsplit(['/', '@']).nth(1).unwrap().to_owned();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let proxied = url.replace(&address, &listener.local_addr().unwrap().to_string());
+        thread::spawn(move || {
+            for mut client in listener.incoming().flatten() {
+                let mut server = TcpStream::connect(&address).unwrap();
+                let mut responses = server.try_clone().unwrap();
+                let mut replies = client.try_clone().unwrap();
+                thread::spawn(move || io::copy(&mut responses, &mut replies));
+                thread::spawn(move || -> io::Result<()> {
+                    let mut header = [0; 4];
+                    while client.read_exact(&mut header).is_ok() {
+                        let length = u32::from_le_bytes(header) & 0xff_ffff;
+                        let mut packet = vec![0; length as usize];
+                        client.read_exact(&mut packet)?;
+                        if words.iter().any(|word| String::from_utf8_lossy(&packet).contains(word))
+                        {
+                            // The first byte is the command, and the rest becomes a syntax error.
+                            packet[1..].fill(b'x');
+                        }
+                        server.write_all(&[&header[..], &packet].concat())?;
+                    }
+                    server.shutdown(Shutdown::Both)
+                });
+            }
+        });
+        format!("{proxied}?{READY}&ssl-mode=disabled")
+    }
+
     fn is_mariadb(&self) -> bool {
         self.run("SELECT VERSION()").contains("MariaDB")
     }
@@ -67,7 +112,7 @@ impl Private {
     fn run(&self, sql: &str) -> String {
         let output = self.client().args(["-e", sql]).output().unwrap();
         assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        String::from_utf8_lossy(&output.stdout).into_owned()
     }
 }
 
@@ -221,6 +266,78 @@ fn doctor_names_a_queued_migration_and_what_it_may_be_waiting_for() {
     store.url = private.server.read_only_url();
     let text = store.expect("doctor", 1, "`coordinator_record` is locked");
     assert!(text.contains("grant `PROCESS`"), "{text}");
+}
+
+/// On MySQL 9, these tables fail while a statement contains raw bytes or an emoji. The proxy has the same
+/// effect on every server.
+const FAILING_TABLES: &[&str] =
+    &["information_schema.processlist", "information_schema.innodb_trx"];
+
+#[test]
+fn doctor_names_a_queued_statement_when_information_schema_cannot_list_sessions() {
+    let Some(private) = Private::start(&[]) else {
+        return;
+    };
+    let mut store = private.store();
+    store.expect("migrate", 0, "ready");
+    let blind = private.url_that_refuses(&["processlist", "PROCESSLIST"]);
+    store.lab.expect(&format!("--backend {blind} doctor"), 0, "sessions can't be read");
+
+    let (mut backup, root) = private.session("BEGIN; SELECT COUNT(*) FROM coordinator_record");
+    backup.after("done");
+    let (_optimize, queued) = private.session("OPTIMIZE TABLE coordinator_record");
+    private.until_in_state("Waiting for table metadata lock", 1);
+    let _request = private.session("SELECT '\u{1f600} hunter2' FROM coordinator_record");
+    private.until_in_state("Waiting for table metadata lock", 2);
+
+    for url in [store.url.clone(), private.url_that_refuses(FAILING_TABLES)] {
+        store.url = url;
+        let text = store.expect("doctor", 1, &format!("queued behind {queued}"));
+        assert!(text.contains("running OPTIMIZE") && text.contains(&root), "{text}");
+        assert!(!text.contains("hunter2") && !text.contains("grant `PROCESS`"), "{text}");
+    }
+
+    store.url = blind;
+    let text = store.expect("doctor", 1, "sessions can't be read");
+    assert!(!text.contains("KILL"), "{text}");
+}
+
+#[test]
+fn doctor_names_the_holder_of_rows_when_information_schema_cannot_list_transactions() {
+    let Some(private) = Private::start(&["--performance-schema=ON"]) else {
+        return;
+    };
+    let mut store = private.store();
+    store.expect("exec --lock a -- true", 0, "");
+    let (_bystander, bystander) = private.session("SELECT '\u{1f600}', SLEEP(600)");
+    private.until_in_state("User sleep", 1);
+    let (mut session, holder) =
+        private.session("BEGIN; SELECT COUNT(*) FROM coordinator_record FOR UPDATE");
+    session.after("done");
+
+    let text = store.expect("doctor", 1, &holder);
+    assert!(!text.contains(&bystander) && !text.contains("grant `PROCESS`"), "{text}");
+    store.url = private.url_that_refuses(FAILING_TABLES);
+    store.expect("doctor", 1, &holder);
+}
+
+/// MySQL needs a plugin for semisynchronous replication.
+#[test]
+fn doctor_reports_commits_that_wait_for_a_replica() {
+    let Some(private) = Private::start(&["--log-bin", "--server-id=1"]).filter(Private::is_mariadb)
+    else {
+        return;
+    };
+    let store = private.store();
+    store.expect("exec --lock a -- true", 0, "");
+    private.run(
+        "SET GLOBAL rpl_semi_sync_master_timeout = 600000, rpl_semi_sync_master_enabled = ON, \
+         rpl_semi_sync_master_wait_point = AFTER_SYNC",
+    );
+    let _renewal = private.session("UPDATE coordinator_record SET revision = revision + 1");
+    private.until_in_state("Waiting for semi-sync ACK", 1);
+    let text = store.expect("doctor", 1, "commits are stalled");
+    assert!(!text.contains("KILL"), "{text}");
 }
 
 /// `mariadb-backup` ends with this stage, which lets statements run but not commit.
