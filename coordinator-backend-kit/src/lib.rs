@@ -162,6 +162,7 @@ pub mod __private {
     pub use crate::precompiled::Precompiled;
     pub use crate::query::{
         FromParameter, POOL_PARAMETERS, Parameter, Query, UrlError, UrlResult, leniently_decoded,
+        reject_password_in,
     };
     pub use crate::runtime_shutdown::RuntimeShutdown;
     pub use crate::security::{

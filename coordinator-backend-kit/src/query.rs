@@ -101,9 +101,8 @@ impl Query {
 
     /// Appends a parameter that is already decoded.
     pub fn push(&mut self, name: &str, value: String, source: &str) -> &mut Parameter<String> {
-        let follows_password = self.0.last().is_some_and(|last| {
-            last.follows_password || last.name == "pass" || last.name.ends_with("password")
-        });
+        let follows_password =
+            self.0.last().is_some_and(|last| last.follows_password || is_password(&last.name));
         let index = self.0.len();
         self.0.push(Parameter {
             name: name.to_owned(),
@@ -147,6 +146,10 @@ impl Query {
         for found in self.take_if(|name| names.contains(&name)) {
             if found.is_malformed {
                 return Err("invalid percent-encoding; write a literal `%` as `%25`".into());
+            }
+            // Postgres's `options` can set the application's own variables, whatever their names.
+            if !is_password(&found.name) && found.name != "options" {
+                reject_password_in(&format!("`{}`", found.name), &found.value)?;
             }
             let name = names.iter().find(|name| **name == found.name);
             taken.extend(name.map(|&name| Parameter {
@@ -288,6 +291,27 @@ macro_rules! integers {
 
 integers!(u32, u64, usize);
 
+/// Fails if a mistyped separator has made a password part of `text`, as in the database name
+/// `app&password=…`. Errors and the server's log would show it. `what` names the setting.
+pub fn reject_password_in(what: &str, text: &str) -> UrlResult {
+    let text = text.to_ascii_lowercase();
+    let names_password = |before: &str| {
+        let word = before.trim_end().rsplit(|letter: char| !letter.is_ascii_alphabetic()).next();
+        word.is_some_and(|word| is_password(word) || matches!(word, "passwd" | "pwd"))
+    };
+    if text.match_indices('=').any(|(index, _)| names_password(&text[..index])) {
+        return Err(UrlError::Other(format!(
+            "{what} contains a password parameter; start the parameters with `?`, and separate \
+             them with `&`, or with spaces in a `key=value` string"
+        )));
+    }
+    Ok(())
+}
+
+fn is_password(name: &str) -> bool {
+    name == "pass" || name.ends_with("password")
+}
+
 /// Percent-decodes `text`, or returns it unchanged if it has an invalid escape, as passwords often do.
 pub fn leniently_decoded(text: &str) -> String {
     percent_decoded(text).unwrap_or_else(|| text.to_owned())
@@ -310,6 +334,22 @@ mod tests {
         assert_eq!(Query::parse("c=%").lenient().take("c")?, Some("%".to_owned()));
         assert!(Query::parse("a=maybe&a=true").take::<bool>("a").is_err());
         Ok(())
+    }
+
+    #[test]
+    fn only_a_password_parameter_is_rejected_inside_another_value() {
+        for text in ["a;password=1", "a?PWD=1", "a pass = 1", "a,sentinel_password=1"] {
+            assert!(
+                Query::parse(&format!("user={text}")).take::<String>("user").is_err(),
+                "{text}"
+            );
+            for name in ["password", "options"] {
+                assert!(Query::parse(&format!("{name}={text}")).take::<String>(name).is_ok());
+            }
+        }
+        for text in ["passwords", "CN=app,OU=auth", "bypass=1", "/run/password/a=b"] {
+            assert!(reject_password_in("it", text).is_ok(), "{text}");
+        }
     }
 
     #[test]

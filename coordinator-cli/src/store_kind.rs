@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use coordinator_core::__private::only_scheme;
+use coordinator_core::__private::{explain_masked_url, masked_url};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoreKind {
@@ -33,7 +33,7 @@ impl StoreKind {
             _ if is_postgres(scheme) => Self::Postgres,
             _ if url.split_once('=').is_some_and(|(name, _)| is_keyword(name)) => Self::Postgres,
             _ if is_redis(scheme) => Self::Redis,
-            _ => return Err(bad_url(only_scheme(url))),
+            _ => return Err(bad_url(masked_url(url))),
         })
     }
 }
@@ -64,9 +64,10 @@ impl fmt::Display for BadUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "invalid store URL `{}`; set {} to sqlite:FILE, postgres://…, redis://…, mysql://… or \
-             kubernetes:, with nothing before the scheme",
-            self.redacted, self.argument
+            "invalid store URL{}; set {} to sqlite:FILE, postgres://…, redis://…, mysql://… or \
+             kubernetes:",
+            explain_masked_url(&self.redacted),
+            self.argument
         )
     }
 }

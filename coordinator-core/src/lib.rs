@@ -70,6 +70,7 @@ mod topic;
 #[doc(hidden)]
 pub mod trust;
 mod ttl;
+mod url_mistakes;
 mod urls;
 mod wire;
 
@@ -155,6 +156,7 @@ pub mod __private {
     pub use crate::time::NextChange;
     #[cfg(feature = "serde")]
     pub use crate::time::serialize_seconds;
+    pub use crate::url_mistakes::{explain_masked_url, masked_url, url_mistake};
     pub use crate::urls::{only_scheme, quoted_parameter, split_scheme, unquotable_query};
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use coordinator_backend_kit::__private::{Parameter, Query, UrlResult};
-use coordinator_core::__private::excerpt;
+use coordinator_core::__private::{excerpt, url_mistake};
 use coordinator_core::trust::MIN_TTL;
 use coordinator_core::{Group, Key, percent_decoded};
 use http::Uri;
@@ -173,7 +173,9 @@ impl KubernetesConfig {
     }
 
     fn parse(url: &str) -> UrlResult<Self> {
-        let rest = url.strip_prefix("kubernetes:").ok_or("it must start with `kubernetes:`")?;
+        let rest = url
+            .strip_prefix("kubernetes:")
+            .ok_or_else(|| url_mistake(url).unwrap_or("it must start with `kubernetes:`"))?;
         let (namespace, query) = rest.split_once('?').unwrap_or((rest, ""));
         let namespace = namespace.trim_matches('/');
         if namespace.contains([':', '@', '/', '.', '=']) {

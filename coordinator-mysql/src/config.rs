@@ -7,9 +7,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use coordinator_backend_kit::__private::{
-    FromParameter as _, POOL_PARAMETERS, Query, TlsMode, UrlResult,
+    FromParameter as _, POOL_PARAMETERS, Query, TlsMode, UrlResult, reject_password_in,
 };
 use coordinator_backend_kit::{CredentialProvider, Credentials};
+use coordinator_core::__private::url_mistake;
 use coordinator_core::BoxError;
 use coordinator_core::trust::MIN_TTL;
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
@@ -75,7 +76,8 @@ impl MySqlConfig {
     /// the password unhashed, as IAM authentication requires, and implies the same mode.
     pub fn from_url(url: &str) -> Result<Self, ConnectError> {
         let bad_url = |reason: &str| ConnectError::BadUrl { reason: reason.to_owned() };
-        let rest = dialects::after_scheme(url).map_err(bad_url)?;
+        let rest = dialects::after_scheme(url)
+            .map_err(|reason| bad_url(url_mistake(url).unwrap_or(reason)))?;
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         // An unescaped password could otherwise appear in errors as a port, database or parameter.
         let is_ambiguous = rest.contains('#')
@@ -92,6 +94,7 @@ impl MySqlConfig {
             }
         };
 
+        check_names(&options).map_err(|error| bad_url(&error.to_string()))?;
         let mut config = Self::new(options);
         config.apply(Query::parse(query)).map_err(|error| bad_url(&error.to_string()))?;
         config.check()?;
@@ -210,7 +213,10 @@ impl MySqlConfig {
 
     pub(crate) fn check(&self) -> Result<(), ConnectError> {
         let is_within = |duration, min| (min..=Duration::from_hours(24)).contains(&duration);
-        let reason = if self.database().is_empty() {
+        let reason = if let Err(error) = check_names(&self.options) {
+            // The application may have parsed the URL with sqlx.
+            error.to_string()
+        } else if self.database().is_empty() {
             "a database is required, as in `mysql://user@host/database`".to_owned()
         } else if !is_valid_prefix(&self.prefix) {
             format!(
@@ -242,6 +248,13 @@ impl MySqlConfig {
             None => format!("{}:{}", self.options.get_host(), self.options.get_port()),
         }
     }
+}
+
+/// Checks the settings that connection errors quote.
+fn check_names(options: &MySqlConnectOptions) -> UrlResult {
+    reject_password_in("the database name", options.get_database().unwrap_or_default())?;
+    reject_password_in("the user name", options.get_username())?;
+    reject_password_in("the host", options.get_host())
 }
 
 /// Takes the parameters that belong in sqlx's options.

@@ -6,7 +6,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use coordinator_core::__private::{checkpoint_item, excerpt};
+use coordinator_core::__private::{checkpoint_item, excerpt, explain_masked_url};
 use coordinator_core::{
     BoxError, Group, Guarantee, Key, Keyspace, LockError, Lost, MemberId, ShardId, with_causes,
 };
@@ -17,11 +17,13 @@ use coordinator_core::{
 pub enum ConnectError {
     /// The URL doesn't match any supported backend.
     #[error(
-        "unsupported store URL `{url}`; expected `postgres://…`, `redis://…`, `mysql://…`, \
-         `kubernetes:…`, `sqlite:…` or `memory:`"
+        "unsupported store URL{}; expected `postgres://…`, `redis://…`, `mysql://…`, \
+         `kubernetes:…`, `sqlite:…` or `memory:`",
+        explain_masked_url(url)
     )]
     BadUrl {
-        /// The URL's scheme, if it has one. The rest is hidden, because it may contain a password.
+        /// The URL's scheme, or a placeholder such as `${***}` that shows the kind of mistake. The
+        /// rest is hidden, because it may contain a password.
         url: String,
     },
     /// The backend's Cargo feature is not enabled.

@@ -16,9 +16,9 @@ use std::path::PathBuf;
 
 use coordinator_backend_kit::__private::TlsMode::{Require, VerifyCa, VerifyFull};
 use coordinator_backend_kit::__private::{
-    FromParameter, Query, TlsSettings, UrlError, UrlResult, reject_or_warn,
+    FromParameter, Query, TlsSettings, UrlError, UrlResult, reject_or_warn, reject_password_in,
 };
-use coordinator_core::__private::only_scheme;
+use coordinator_core::__private::{only_scheme, url_mistake};
 use coordinator_core::{has_stray_question_mark, percent_decoded};
 
 use self::dialects::{ALIASES, IGNORED, SWITCHES, VERIFICATION};
@@ -114,6 +114,9 @@ impl fmt::Debug for Login {
 impl Endpoint {
     /// Parses a URL. Errors never quote text that could contain a password.
     pub(crate) fn parse(url: &str) -> Result<Self, ConnectError> {
+        if let Some(mistake) = url_mistake(url) {
+            return Err(ConnectError::bad_url(mistake));
+        }
         let (scheme, rest) = url.split_once("://").ok_or_else(|| {
             ConnectError::bad_url(
                 "missing scheme; expected `redis://user:password@host:port/database`",
@@ -131,6 +134,7 @@ impl Endpoint {
         let login = Login::parse(login, query)?;
         let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
         let path = decoded(path)?;
+        reject_password_in("the path", &path)?;
 
         // Valkey uses the same protocol but has its own URL schemes.
         let redis_scheme = scheme.replacen("valkey", "redis", 1);
@@ -201,7 +205,9 @@ impl Login {
             Some((user, password)) => (user, Some(decoded(password)?)),
             None => (text, take_first(query, "pass")?),
         };
-        let user = Some(decoded(user)?).filter(|user| !user.is_empty());
+        let user = decoded(user)?;
+        reject_password_in("the user name", &user)?;
+        let user = Some(user).filter(|user| !user.is_empty());
         Ok(Self::of(user.or(take_first(query, "user")?), password))
     }
 

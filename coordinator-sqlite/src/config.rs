@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use coordinator_backend_kit::__private::{
     Closer, POOL_PARAMETERS, Precompiled, Query, UrlResult, inspect_records, read_only_records,
+    reject_password_in,
 };
 use coordinator_backend_kit::{RecordBackend, StoreError};
-use coordinator_core::__private::excerpt;
+use coordinator_core::__private::{excerpt, url_mistake};
 use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{Backend, ErrorKind, percent_decoded, with_causes};
 
@@ -79,13 +80,16 @@ impl SqliteConfig {
     /// Parses a URL such as `sqlite:fleet.db?max_ttl_seconds=10`.
     pub fn from_url(url: &str) -> Result<Self, ConnectError> {
         use ConnectError::BadUrl;
+        const NEEDS_PATH: &str = "a SQLite URL needs a file path, such as `sqlite:fleet.db`; for an \
+                                  in-memory store, use `memory:`";
+
         let rest = match url.split_once(':') {
             Some(("sqlite" | "sqlite3", rest)) => rest,
             // For SQLAlchemy, the path starts after the third slash.
             Some(("sqlite+aiosqlite" | "sqlite+pysqlite", rest)) => {
                 rest.strip_prefix("///").unwrap_or(rest)
             }
-            _ => "",
+            _ => return Err(BadUrl(url_mistake(url).unwrap_or(NEEDS_PATH))),
         };
         let has_authority = rest.starts_with("//");
         let rest = rest.strip_prefix("//").unwrap_or(rest);
@@ -98,10 +102,7 @@ impl SqliteConfig {
 
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
         if matches!(path, "" | ":memory:" | "/:memory:") {
-            return Err(BadUrl(
-                "a SQLite URL needs a file path, such as `sqlite:fleet.db`; for an in-memory \
-                 store, use `memory:`",
-            ));
+            return Err(BadUrl(NEEDS_PATH));
         }
         let path = percent_decoded(path)
             .ok_or(BadUrl("invalid percent-encoding in the SQLite path; escape `%` as `%25`"))?;
@@ -110,6 +111,11 @@ impl SqliteConfig {
             Some(absolute) if cfg!(windows) && starts_with_drive(absolute) => absolute,
             Some(_) | None => &path,
         };
+
+        // An earlier version may have created a store under such a name.
+        if reject_password_in("the path", path).is_err() && !Path::new(path).exists() {
+            return Err(BadUrl("a SQLite URL has no password; remove it from the file path"));
+        }
 
         let mut config = Self::new(path);
         config.apply(Query::parse(query)).or(Err(BadUrl(

@@ -75,12 +75,10 @@ impl From<Lost> for Error {
 impl From<StartError> for Error {
     fn from(error: StartError) -> Self {
         match error {
-            StartError::Connect(
-                ConnectError::BadUrl { url, .. } | ConnectError::MissingFeature { scheme: url, .. },
-            ) => {
+            StartError::Connect(ConnectError::MissingFeature { scheme, .. }) => {
                 let expected = "`postgres://…`, `redis://…`, `mysql://…`, `sqlite:…`, \
                                 `kubernetes:…` or `memory:`";
-                let message = format!("unsupported store URL `{url}`; expected {expected}");
+                let message = format!("unsupported store URL `{scheme}`; expected {expected}");
                 Self::new(Kind::Invalid, message)
             }
             StartError::Connect(ConnectError::Unavailable { .. })

@@ -13,11 +13,7 @@ test('connect rejects bad arguments', async () => {
   for (const [url, options, message] of [
     [undefined, { group }, /url must be a string/],
     ['oracle://me:hunter2@127.0.0.1/db', { group }, /unsupported store URL `oracle:..\*\*\*`/],
-    [
-      '{"username":"app","password":"hunter2"}',
-      { group },
-      /unsupported store URL `\*\*\*`; expected/,
-    ],
+    ['{"username":"app","password":"hunter2"}', { group }, /URL: it looks like JSON/],
     ['memory:', undefined, /`group` option/],
     ['memory:', null, /options must be an object/],
     ['memory:', { group: '' }, /group/],
@@ -30,6 +26,19 @@ test('connect rejects bad arguments', async () => {
     ['memory:', { group, logger: work }, /logger must be/],
   ]) {
     await assert.rejects(connect(url, options), invalid(message))
+  }
+})
+
+test('connect describes a mistake in the URL without quoting it', async () => {
+  for (const [url, words] of [
+    ['${hunter2}', 'unexpanded variable'],
+    ['"postgres://me:hunter2@db/app"', 'remove the quotes'],
+    [' postgres://me:hunter2@db/app', 'starts with a space'],
+    ['hunter2.db', 'put `sqlite:` before it'],
+    ['jdbc:postgresql://db/app?password=hunter2', 'remove the `jdbc:` prefix'],
+    ['mysql://me@127.0.0.1:1/app&password=hunter2', 'start the parameters with'],
+  ]) {
+    await assert.rejects(connect(url, { group }), invalid(new RegExp(`^(?!.*hunter2).*${words}`)))
   }
 })
 

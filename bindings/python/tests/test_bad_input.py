@@ -163,3 +163,20 @@ def test_a_malformed_request_gets_a_short_error_without_the_password(valid):
     assert {it["kind"] for it in errors} == {"invalid"}
     assert max(len(it["message"].encode()) for it in errors) <= 4096
     assert not any("s3cret" in it["message"] for it in errors)
+
+
+@pytest.mark.parametrize(
+    ("url", "words"),
+    [
+        ("${hunter2}", "unexpanded variable"),
+        ('"postgres://me:hunter2@db/app"', "remove the quotes"),
+        (" postgres://me:hunter2@db/app", "starts with a space"),
+        ("hunter2.db", "put `sqlite:` before it"),
+        ("jdbc:postgresql://db/app?password=hunter2", "remove the `jdbc:` prefix"),
+        ("mysql://me@127.0.0.1:1/app&password=hunter2", "start the parameters with"),
+    ],
+)
+def test_a_mistake_in_the_url_is_described_without_quoting_it(url, words):
+    with pytest.raises(Invalid, match=words) as raised:
+        sync.Node(url, group="test").start()
+    assert "hunter2" not in str(raised.value)

@@ -2,7 +2,7 @@
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::CredentialProvider;
-use coordinator_core::__private::only_scheme;
+use coordinator_core::__private::{masked_url, only_scheme};
 use coordinator_core::Backend;
 
 use crate::errors::{ConnectError, NoRuntime};
@@ -70,7 +70,7 @@ pub(crate) fn connect_store(
 ) -> Precompiled<'_, Result<(Backend, StoreHandle), ConnectError>> {
     Precompiled::new(async move {
         let Some(RequiredFeature { feature, scheme }) = required_feature(url) else {
-            return Err(ConnectError::BadUrl { url: only_scheme(url) });
+            return Err(ConnectError::BadUrl { url: masked_url(url) });
         };
         match feature {
             #[cfg(feature = "memory")]
@@ -236,6 +236,22 @@ mod tests {
             let error = connect(setting).await.expect_err("URL should be invalid");
             let text = format!("{error} {error:?}");
             assert!(!text.contains("s3cret"), "{text}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_common_mistake_is_described() {
+        for (setting, words) in [
+            ("${s3cret}", "unexpanded variable"),
+            ("\"postgres://app:s3cret@db/app\"", "remove the quotes"),
+            (" postgres://app:s3cret@db/app", "starts with a space"),
+            ("s3cret.db", "put `sqlite:` before it"),
+            ("jdbc:postgresql://db/app?password=s3cret", "remove the `jdbc:` prefix"),
+        ] {
+            let error = connect(setting).await.expect_err("URL should be invalid");
+            assert!(matches!(error, ConnectError::BadUrl { .. }), "{error:?}");
+            let text = format!("{error} {error:?}");
+            assert!(text.contains(words) && !text.contains("s3cret"), "{text}");
         }
     }
 

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use coordinator_backend_kit::__private::{
-    POOL_PARAMETERS, Query, TlsSettings, UrlError, UrlResult, leniently_decoded,
+    POOL_PARAMETERS, Query, TlsSettings, UrlError, UrlResult, leniently_decoded, reject_password_in,
 };
-use coordinator_core::__private::{split_scheme, unquotable_query};
+use coordinator_core::__private::{split_scheme, unquotable_query, url_mistake};
 use coordinator_core::end_of_login;
 use tokio_postgres::Config;
 
@@ -123,7 +123,7 @@ impl Location {
     fn parse(address: &str) -> UrlResult<Self> {
         let (scheme, rest) = split_scheme(address).ok_or(SYNTAX)?;
         if !dialects::is_postgres(scheme)? {
-            return Err(SYNTAX.into());
+            return Err(syntax_error(address));
         }
 
         let may_have_password = rest.rfind('@').is_some_and(|end| rest[..end].contains(':'));
@@ -157,12 +157,7 @@ impl Location {
     fn apply(&mut self, query: &mut Query) -> UrlResult {
         for (name, setting) in [("user", &mut self.user), ("dbname", &mut self.database)] {
             *setting = query.take(name)?.or(setting.take());
-            // The server would echo the password in its error message.
-            if setting.as_ref().is_some_and(|value| value.contains("password=")) {
-                return Err(UrlError::Other(format!(
-                    "`{name}` contains `password=`: start the parameters with `?`, and separate them with `&`"
-                )));
-            }
+            reject_password_in(&format!("`{name}`"), setting.as_deref().unwrap_or_default())?;
         }
         self.password = query.take("password")?.or(self.password.take());
         for (name, setting) in [("hostaddr", &mut self.addresses), ("port", &mut self.ports)] {
@@ -186,7 +181,7 @@ impl Location {
                  `host=… user=… password=…`",
             ));
         }
-        Ok(())
+        self.hosts.iter().try_for_each(|host| reject_password_in("`host`", host))
     }
 
     fn host_addresses(&self) -> UrlResult<Vec<HostAddress>> {
@@ -268,6 +263,10 @@ pub fn split_parameters(given: &str) -> UrlResult<(Option<&str>, Query)> {
     Ok((Some(address), Query::parse(query).lenient()))
 }
 
+fn syntax_error(given: &str) -> UrlError {
+    url_mistake(given).map_or(SYNTAX.into(), |it| UrlError::Other(format!("{it}; {SYNTAX}")))
+}
+
 /// Splits `host:port`, where an IPv6 address is enclosed in brackets.
 fn host_and_port(text: &str) -> (&str, &str) {
     if let Some((address, port)) = text.strip_prefix('[').and_then(|text| text.split_once(']')) {
@@ -278,9 +277,9 @@ fn host_and_port(text: &str) -> (&str, &str) {
 
 /// Parses `name = value name='a value' …`, where a backslash escapes quotes and backslashes.
 fn parse_key_value_pairs(text: &str) -> UrlResult<Query> {
-    let (first, _) = text.split_once('=').ok_or(SYNTAX)?;
+    let (first, _) = text.split_once('=').ok_or_else(|| syntax_error(text))?;
     if first.trim().contains(|c: char| !c.is_ascii_lowercase() && c != '_') {
-        return Err(SYNTAX.into());
+        return Err(syntax_error(text));
     }
     let mut pairs = Query::default();
     let mut rest = text.trim_start();
@@ -381,12 +380,11 @@ mod tests {
 
     #[test]
     fn semicolon_separated_parameters_are_rejected() {
-        for text in ["host=h;user=me;password=secret", "postgres://h;password=secret/db"] {
+        for text in
+            ["host=h;user=me", "host=h;user=me;password=secret", "postgres://h;password=secret/db"]
+        {
             let error = ConnectionParams::read(text).expect_err(text).to_string();
-            assert!(
-                error.contains("separate parameters with spaces") && !error.contains("secret"),
-                "{error}"
-            );
+            assert!(error.contains("with spaces") && !error.contains("secret"), "{error}");
         }
     }
 

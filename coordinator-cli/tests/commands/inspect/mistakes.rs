@@ -109,6 +109,60 @@ fn a_store_setting_that_does_not_parse_is_never_quoted() {
     }
 }
 
+/// Asserts that each command rejects the setting with these words, and doesn't quote it.
+fn assert_explained(lab: &Lab, setting: &str, explanation: &str) {
+    for words in ["status --backend", "doctor --json --backend", "move"] {
+        let output = lab.command(words).arg(setting).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(69), "{words} {setting}: {text}");
+        assert!(
+            text.contains(explanation) && !text.contains("s3cret"),
+            "{words} {setting}: {text}"
+        );
+    }
+}
+
+#[test]
+fn a_common_mistake_in_a_store_url_is_described() {
+    let lab = Lab::new();
+    lab.expect("migrate", 0, "");
+    for (setting, explanation) in [
+        ("${s3cret}", "unexpanded variable"),
+        ("\"postgres://app:s3cret@db/app\"", "remove the quotes"),
+        (" postgres://app:s3cret@db/app", "starts with a space"),
+        ("s3cret.db", "put `sqlite:` before it"),
+        ("jdbc:postgresql://db/app?password=s3cret", "remove the `jdbc:` prefix"),
+        ("app:s3cret@db/app", "doesn't start with a supported scheme"),
+    ] {
+        assert_explained(&lab, setting, explanation);
+    }
+}
+
+#[test]
+fn a_password_after_a_mistyped_separator_is_rejected_before_connecting() {
+    let lab = Lab::new();
+    lab.expect("migrate", 0, "");
+    let port = coordinator_servers::Port::free().unwrap();
+    for setting in [
+        #[cfg(feature = "mysql")]
+        "mysql://root@HOST/app&password=s3cret",
+        #[cfg(feature = "mysql")]
+        "mysql://HOST/app?socket=missing;password=s3cret",
+        #[cfg(feature = "kubernetes")]
+        "kubernetes:?kubeconfig=missing;password=s3cret",
+        "postgres://HOST/app&PASSWORD=s3cret",
+        "postgres://HOST/app?user=app;pwd=s3cret",
+        "postgres://HOST/app?sslmode=verify-full&sslrootcert=missing?password=s3cret",
+        "host=/missing;password=s3cret",
+        "redis-sentinel://HOST/main&password=s3cret",
+        "redis+unix:///missing&password=s3cret",
+    ] {
+        let setting = setting.replace("HOST", &format!("127.0.0.1:{}", port.number()));
+        assert_explained(&lab, &setting, "contains a password parameter");
+    }
+    assert_explained(&lab, "sqlite:fleet.db&password=s3cret", "has no password");
+}
+
 #[tokio::test]
 async fn wrong_arguments_are_explained() {
     let fleet = Fleet::new();
