@@ -3,7 +3,7 @@
 //!
 //! A single transaction applies the events, saves the position and checks the fencing token, so no
 //! event is applied twice. IDs are drawn before their rows commit, so `where id > $position` alone
-//! would skip an event that commits late. `wait_for_rows` says how far it is safe to read.
+//! would skip an event that commits late. `batches` only provides IDs that are safe to read.
 //!
 //! `docs/tables.md` explains the pattern, and adds handling for an event that can't be applied.
 //!
@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use coordinator_examples::Scratch;
 use coordinator_node::{Node, OwnedShard, ShardConfig, WorkResult};
-use coordinator_postgres::{EventTable, PostgresBackend, SaveIn};
+use coordinator_postgres::{EventTable, PostgresBackend};
 use sqlx::{Connection as _, PgPool};
 use tokio::time::{sleep, timeout};
 
@@ -28,15 +28,9 @@ const SETUP: &str = "\
 
 const INSERT: &str = "insert into events (account, version) values ($1, $2)";
 
-/// Appends a shard's next events to their accounts' histories, and returns the new position. If the
-/// batch isn't full, the shard has no more events up to the bound.
-const APPLY: &str = "\
-    with batch as ( \
-        select * from events where id > $1 and id <= $2 and account % 8 = $3 order by id limit 16), \
-    applied as ( \
-        insert into histories as h select account, array_agg(version order by id) from batch \
-        group by account on conflict (account) do update set versions = h.versions || excluded.versions) \
-    select case count(*) when 16 then max(id) else greatest($1, $2) end from batch";
+const READ: &str = "select account, version from events where id = $1";
+const APPEND: &str = "insert into histories as h values ($1, array[$2]) \
+    on conflict (account) do update set versions = h.versions || excluded.versions";
 
 /// Counts the accounts with a version that is missing, repeated or out of order.
 const COUNT_WRONG: &str = "select count(*) from histories full join \
@@ -45,17 +39,16 @@ const COUNT_WRONG: &str = "select count(*) from histories full join \
 
 /// Projects one shard, for as long as this member owns it.
 async fn project(shard: OwnedShard, events: EventTable, pool: PgPool) -> WorkResult {
-    let mut position: i64 = 0;
-    while let Some(bound) = shard.until_drain(events.wait_for_rows(position)).await {
+    let mut batches = shard.batches(&events, "account")?;
+    while let Some(batch) = batches.next().await? {
         let mut tx = pool.begin().await?;
-        position = shard.load_in(&mut tx).await?.unwrap_or(0);
-        position = sqlx::query_scalar(APPLY)
-            .bind(position)
-            .bind(bound?)
-            .bind(i32::from(shard.id().get()))
-            .fetch_one(&mut *tx)
-            .await?;
-        shard.save_in(&mut tx, position).await?; // fails if a newer owner has taken over
+        let claimed = batch.claim_in(&mut tx).await?; // fails if a newer owner has taken over
+        for id in claimed.ids() {
+            let event = sqlx::query_as(READ).bind(id).fetch_one(&mut *tx);
+            let (account, version): (i32, i32) = event.await?;
+            sqlx::query(APPEND).bind(account).bind(version).execute(&mut *tx).await?;
+        }
+        claimed.save_in(&mut tx).await?;
         tx.commit().await?;
     }
     Ok(())

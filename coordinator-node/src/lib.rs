@@ -22,6 +22,7 @@
 //! | Share a lock among readers, or hold several locks | [`Node::rw_lock`], [`Node::locks`] | [`RwLock`], [`MultiLock`] |
 //! | List live members and their metadata | [`Node::members`] | [`Members`] |
 //! | Distribute shards across processes, with checkpoints | [`Node::sharding`] | [`Sharding`], [`ShardConfig`], [`OwnedShard`], [`Strategy`] |
+//! | Apply each row of a Postgres table once | `OwnedShard::batches` | `Batches`, see [Features](#features) |
 //! | Give each process an index, such as 2 of 5 | [`Sharding::run_dense`] | [`DenseShard`] |
 //! | Route a request to a key's owner | [`Node::router`] | [`Router`] |
 //! | Broadcast messages and detect missed ones | [`Node::bus`] | [`Bus`], [`Topic`], [`Subscription`] |
@@ -191,6 +192,8 @@ pub use schedule::{
     ScheduleError, ScheduleReport, ScheduleRow, ScheduleSet, ScheduleState, ScheduleStatus,
     ScheduledRun,
 };
+#[cfg(feature = "postgres")]
+pub use shards::Batches;
 #[doc(inline)]
 pub use shards::keyspace::{DEFAULT_SHARDS, Handoff, OnError, ShardConfig};
 pub use shards::{

@@ -3,6 +3,8 @@
 //! [`planner`] assigns shards to members, and [`keyspace`] runs the shards assigned to this node.
 //! The other submodules implement the public API.
 
+#[cfg(feature = "postgres")]
+mod batches;
 mod checkpoint;
 mod consumer;
 pub(crate) mod failing;
@@ -21,6 +23,8 @@ use std::future::Future;
 
 use coordinator_core::{BoxError, Keyspace, Layout};
 
+#[cfg(feature = "postgres")]
+pub use batches::Batches;
 pub use consumer::{ConsumeError, TopicConsumer, consume_with_json_checkpoint};
 pub use guard::{DenseShard, OwnedShard};
 #[cfg(feature = "schedule")]

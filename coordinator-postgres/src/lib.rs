@@ -213,7 +213,9 @@ pub use bus::{Outbox, OutboxStatement};
 pub use config::{Cursors, Leases, PostgresConfig, Spill, Takeover};
 pub use coordinator_backend_kit::{CredentialProvider, Credentials, LoginRefused};
 pub use error::ConnectError;
-pub use event_table::{EventTable, TableError};
+pub use event_table::{
+    Batch, BatchConfig, BatchError, BatchStatement, ClaimedBatch, EventTable, TableError,
+};
 pub use fence::{Fence, FenceError, FenceStatement, SaveIn};
 #[doc(hidden)]
 pub use probe::{NetworkPath, Probe};
@@ -221,10 +223,11 @@ pub use role::role_sql;
 pub use schema::migration_sql;
 pub use transaction::PgTx;
 
-/// Internals for the `coordinator` command. They can change in any release.
+/// Internals for the node and the `coordinator` command. They can change in any release.
 #[doc(hidden)]
 pub mod __private {
     use crate::PostgresConfig;
+    pub use crate::event_table::{Lag, ShardReader};
     pub use crate::session::split_parameters;
 
     /// Uses a schema of version 3 or later without migrating it, so that an operator can manage a fleet that

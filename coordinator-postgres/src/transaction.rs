@@ -1,5 +1,7 @@
 //! Runs statements in the application's transactions.
 
+use tokio_postgres::SimpleQueryMessage;
+
 use crate::query::{self, PortableParam, QueryError, Row};
 use sealed::{Connection, Sealed};
 
@@ -56,6 +58,28 @@ pub(crate) async fn query_one(
             let uses_names = sqlx::Connection::cached_statements_size(connection) > 0;
             let query = query::for_sqlx(statement, params).persistent(uses_names);
             Ok(Row::Sqlx(query.fetch_one(connection).await?))
+        }
+    }
+}
+
+/// Runs a statement without preparing it, and returns the first value of its first row, if any.
+pub(crate) async fn simple_query(
+    tx: &mut impl PgTx,
+    statement: &str,
+) -> Result<Option<String>, QueryError> {
+    match tx.connection() {
+        Connection::TokioPostgres(client) => {
+            let messages = client.simple_query(statement).await?;
+            Ok(messages.iter().find_map(|message| match message {
+                SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+                _ => None,
+            }))
+        }
+        #[cfg(feature = "sqlx")]
+        Connection::Sqlx(connection) => {
+            let statement = sqlx::AssertSqlSafe(statement.to_owned());
+            let rows = sqlx::Executor::fetch_all(connection, statement).await?;
+            Ok(rows.first().map(|row| sqlx::Row::try_get(row, 0)).transpose()?)
         }
     }
 }

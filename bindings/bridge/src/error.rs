@@ -3,6 +3,7 @@
 use std::fmt;
 
 use coordinator_node::core::{ErrorKind, with_causes};
+use coordinator_node::postgres::{BatchError, FenceError};
 use coordinator_node::{
     AcquireError, BusError, ConnectError, ConsumeError, Lost, LostCause, RunError, SaveError,
     ShutdownError, StartError,
@@ -126,6 +127,16 @@ impl From<ConsumeError> for Error {
             ConsumeError::Checkpoint(error) => error.into(),
             ConsumeError::Bus(error) => error.into(),
             _ => Self::new(Kind::Invalid, error),
+        }
+    }
+}
+
+impl From<BatchError> for Error {
+    fn from(error: BatchError) -> Self {
+        match error {
+            BatchError::Fence(FenceError::Lost(lost)) => lost.into(),
+            BatchError::Interrupted { .. } => Self::new(Kind::Unavailable, error),
+            _ => Self::new(Kind::Invalid, with_causes(&error)),
         }
     }
 }

@@ -5,12 +5,12 @@ use std::sync::Mutex;
 
 use coordinator_node::Node;
 use coordinator_node::core::with_causes;
-use coordinator_node::postgres::EventTable;
+use coordinator_node::postgres::{BatchConfig, EventTable};
 
 use crate::error::{Error, Kind};
 use crate::leases::HeldLease;
-use crate::protocol::WaitForRows;
-use crate::table::lock;
+use crate::protocol::{OpenBatches, WaitForRows};
+use crate::table::{Handle, lock};
 
 /// One handle for each table and column, so that all of the node's work shares its queries.
 #[derive(Default)]
@@ -36,10 +36,33 @@ impl EventTables {
         Ok(bound.map(|id| id.to_string()))
     }
 
+    /// Starts a loop over the shard's batches, and returns its handle.
+    pub(crate) fn open_batches(
+        &self,
+        node: &Node,
+        held: &HeldLease,
+        request: OpenBatches,
+    ) -> Result<Handle, Error> {
+        let table = self.get(node, request.table, request.column.unwrap_or_else(|| "id".into()))?;
+        let mut config = BatchConfig::new();
+        if let Some(key) = request.key {
+            config = config.key(key);
+        }
+        if let Some(expression) = request.expression {
+            config = config.expression(expression);
+        }
+        if let Some(limit) = request.limit {
+            config = config.limit(limit);
+        }
+        if let Some(timeout) = request.idle_timeout {
+            config = config.idle_timeout(timeout.into());
+        }
+        Ok(held.batches.replace(held.open_batches(&table, config)?))
+    }
+
     fn get(&self, node: &Node, table: String, column: String) -> Result<EventTable, Error> {
         let postgres = node.postgres().ok_or_else(|| {
-            let message =
-                "waiting for rows requires a node on the Postgres database that has the table";
+            let message = "reading a table requires a node on the Postgres database that has it";
             Error::new(Kind::Invalid, message)
         })?;
         let mut tables = lock(&self.0);

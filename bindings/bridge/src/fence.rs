@@ -3,6 +3,7 @@
 //! The host runs the statements that each step lists, and sends back all of the answers so far. The
 //! bridge keeps nothing between steps, so the host can give up at any point.
 
+mod batch;
 mod blockage;
 mod mysql;
 mod postgres;
@@ -13,7 +14,7 @@ use serde::Serialize;
 pub(crate) use self::blockage::Fenced;
 use crate::error::{Error, Kind};
 use crate::leases::HeldLease;
-use crate::protocol::Fence;
+use crate::protocol::{Action, Fence};
 
 #[derive(Serialize)]
 #[serde(tag = "step", rename_all = "snake_case")]
@@ -22,6 +23,9 @@ pub(crate) enum Step {
     Run { statements: Vec<Statement> },
     /// The transaction is fenced. `position` is the result of `load`.
     Done { position: Option<String> },
+    /// The transaction has claimed a batch. IDs are sent as text, because JavaScript would round a
+    /// large number.
+    Claimed { ids: Vec<String> },
     /// The memory store has no transactions. Use `load` or `save` for a checkpoint.
     Local,
     /// Raise the first error that the database client raised.
@@ -32,7 +36,8 @@ pub(crate) enum Step {
 pub(crate) struct Statement {
     sql: String,
     parameters: Vec<String>,
-    /// Whether it returns at most one row, whose only column is text and is named `value`.
+    /// Whether it returns at most one row, whose only column is text. That column is named `value`,
+    /// or `transaction_isolation` for the statement that shows it.
     is_query: bool,
 }
 
@@ -48,9 +53,14 @@ impl Statement {
 
 pub(crate) fn step(held: &HeldLease, request: &Fence, fenced: &Fenced) -> Result<Step, Error> {
     let store = &held.lease()?.store;
+    let action = match &request.action {
+        Action::ClaimBatch(handle) => return batch::claim(held, *handle, request),
+        Action::SaveBatch(handle) => return batch::save(held, *handle, request),
+        Action::Lease(action) => action,
+    };
     let (step, session) = match store.as_str().split(':').next() {
-        Some("postgres") => postgres::step(held, request)?,
-        Some("mysql") => (mysql::step(held, request)?, None),
+        Some("postgres") => postgres::step(held, action, request)?,
+        Some("mysql") => (mysql::step(held, action, request)?, None),
         Some(memory) if memory.starts_with("memory") => return Ok(Step::Local),
         _ => {
             let message = "the lease was not granted by Postgres or MySQL, so it can't fence a \

@@ -6,6 +6,7 @@
 //!
 //! This protocol is private to the packages in this workspace.
 
+mod batches;
 mod bridge;
 mod callbacks;
 mod connection;

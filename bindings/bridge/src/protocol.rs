@@ -46,6 +46,14 @@ pub(crate) enum Operation {
     },
     /// Returns the ID up to which a table is safe to read, or null when the work should drain.
     WaitForRows(WaitForRows),
+    /// Starts a loop over a shard's rows of a table, and returns its handle. This ends the
+    /// shard's previous loop.
+    OpenBatches(OpenBatches),
+    /// Returns true once the loop has a batch to claim, or null when the work should drain.
+    NextBatch {
+        lease: Handle,
+        batches: Handle,
+    },
     /// Returns the checkpoint of a shard or item as text, or null.
     Load {
         lease: Handle,
@@ -402,7 +410,7 @@ pub(crate) enum StartAt {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Fence {
     pub(crate) lease: Handle,
-    pub(crate) action: FenceAction,
+    pub(crate) action: Action,
     pub(crate) placeholders: Placeholders,
     /// Whether the database client has confirmed this, which saves two statements on Postgres.
     pub(crate) is_in_transaction: bool,
@@ -442,6 +450,17 @@ pub(crate) enum FenceAction {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Action {
+    /// Claims the current batch of this loop.
+    ClaimBatch(Handle),
+    /// Saves the position after the IDs that the loop claimed last.
+    SaveBatch(Handle),
+    #[serde(untagged)]
+    Lease(FenceAction),
+}
+
+#[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct WaitForRows {
     pub(crate) lease: Handle,
@@ -449,4 +468,16 @@ pub(crate) struct WaitForRows {
     pub(crate) column: String,
     /// IDs are sent as text, because JavaScript would round a large number.
     pub(crate) after: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct OpenBatches {
+    pub(crate) lease: Handle,
+    pub(crate) table: String,
+    pub(crate) column: Option<String>,
+    pub(crate) key: Option<String>,
+    pub(crate) expression: Option<String>,
+    pub(crate) limit: Option<u32>,
+    pub(crate) idle_timeout: Option<Seconds>,
 }

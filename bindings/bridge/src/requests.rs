@@ -86,6 +86,14 @@ async fn run(
             let node = connection.now()?;
             session.event_tables.wait_for_rows(&node, &held, request).await?.into()
         }
+        Operation::OpenBatches(request) => {
+            let held = session.leases.get(request.lease)?;
+            session.event_tables.open_batches(&connection.now()?, &held, request)?.into()
+        }
+        Operation::NextBatch { lease, batches } => {
+            let held = session.leases.get(lease)?;
+            held.batches.get(batches)?.next(&held).await?.into()
+        }
         Operation::Load { lease } => session.leases.get(lease)?.load().await?.into(),
         Operation::Save { lease, position } => {
             session.leases.get(lease)?.save(position).await?.into()

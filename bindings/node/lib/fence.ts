@@ -34,22 +34,38 @@ interface Statement {
 type Step =
   | { step: 'run'; statements: Statement[] }
   | { step: 'done'; position: string | null }
+  | { step: 'claimed'; ids: string[] }
   | { step: 'local' }
   | { step: 'rethrow' }
 
 type Answer = { value: string | null } | { error: { code?: string; detail?: string } }
 
+type LeaseAction = 'fence' | 'load' | { save: string }
+
 /**
- * Relays the bridge's statements to the user's transaction. For `load`, returns the checkpoint.
- * Returns `undefined` on the memory store, where there is nothing to run.
+ * Fences the user's transaction. For `load`, returns the checkpoint. Returns `undefined` on the
+ * memory store, where there is nothing to run.
  *
  * @internal
  */
 export async function fence(
   lease: HeldLease,
   client: PostgresClient | QueryFunction,
-  action: 'fence' | 'load' | { save: string },
+  action: LeaseAction,
 ): Promise<string | null | undefined> {
+  return (await relay(lease, client, action)).position
+}
+
+/**
+ * Relays the bridge's statements to the user's transaction, and returns the last step's result.
+ *
+ * @internal
+ */
+export async function relay(
+  lease: HeldLease,
+  client: PostgresClient | QueryFunction,
+  action: LeaseAction | { claim_batch: number } | { save_batch: number },
+): Promise<{ position?: string | null; ids?: string[] }> {
   lease.check()
   const isFunction = typeof client === 'function'
   const [answers, errors]: [Answer[], unknown[]] = [[], []]
@@ -64,8 +80,8 @@ export async function fence(
   }
   for (;;) {
     const next = lease.bridge.call({ fence: request }) as Step
-    if (next.step === 'done') return next.position
-    if (next.step === 'local') return undefined
+    if (next.step === 'done' || next.step === 'claimed') return next
+    if (next.step === 'local') return {}
     if (next.step === 'rethrow') throw errors[0]
     checkClient(client)
     for (const { sql, parameters: values, is_query } of next.statements) {
@@ -101,8 +117,8 @@ function valueOf(result: unknown): string | null {
   if (typeof result === 'string') return result
   if (typeof result !== 'object' || result === null) return null
   if (Array.isArray(result)) return valueOf(result[0])
-  const { rows, value } = result as { rows?: unknown; value?: unknown }
-  return valueOf(rows ?? value)
+  const { rows, value, transaction_isolation } = result as Record<string, unknown>
+  return valueOf(rows ?? value ?? transaction_isolation)
 }
 
 /** Finds the server's error, which some libraries wrap in their own. */

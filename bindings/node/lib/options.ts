@@ -196,6 +196,26 @@ export interface ShardOptions extends HandoffOptions {
   count?: number
 }
 
+/** Options for a shard's `batches`. */
+export interface BatchOptions {
+  /**
+   * The integer, text or UUID column that divides the rows among the shards. A single shard needs
+   * none. This is unrelated to `owns`.
+   */
+  key?: string
+  /** SQL for an integer, whose remainder divides the rows instead of `key`. */
+  expression?: string
+  /** The ID column, which a sequence must fill. Defaults to `id`. */
+  column?: string
+  /** The maximum number of IDs in a batch. Defaults to 100. */
+  limit?: number
+  /**
+   * How many milliseconds a batch's transaction may go without a statement before Postgres ends it,
+   * so that a frozen process can't block the next owner. Defaults to 10 s.
+   */
+  idleTimeout?: number
+}
+
 /** Options for `items`. */
 export interface ItemOptions extends HandoffOptions {
   /** How often to call the source, in milliseconds. Defaults to 5 s. */

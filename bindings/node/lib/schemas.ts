@@ -137,6 +137,13 @@ export const HANDOFF: Schema<Options.HandoffOptions> = {
 }
 export const SHARDS: Schema<Options.ShardOptions> = { count: integer, ...HANDOFF }
 export const ITEMS: Schema<Options.ItemOptions> = { refreshEvery: duration, ...HANDOFF }
+export const BATCHES: Schema<Options.BatchOptions> = {
+  key: text,
+  expression: text,
+  column: text,
+  limit: integer,
+  idleTimeout: duration,
+}
 
 export const WATCH: Schema<Options.WatchOptions> = { signal }
 export const WATCH_LEADER: Schema<Options.WatchLeaderOptions> = {

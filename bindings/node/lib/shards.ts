@@ -1,11 +1,14 @@
 import { types } from 'node:util'
 
 import { expect, hasMethods, text } from './arguments.js'
+import { Batch } from './batches.js'
 import type { Bridge, Grant } from './bridge.js'
 import { decodeIncoming, type Gap, type Message } from './bus.js'
 import { InvalidError } from './errors.js'
 import { fence, type PostgresClient, type QueryFunction } from './fence.js'
 import { Lease } from './lease.js'
+import type { BatchOptions } from './options.js'
+import { BATCHES, convert } from './schemas.js'
 import { Stream } from './stream.js'
 
 /** A fixed list of item names, or a function that returns the current list. */
@@ -94,6 +97,23 @@ export class Shard extends CheckpointedLease {
     // Each loop starts from the checkpoint, so that it never continues past a failed message.
     const open = () => new Stream(this.bridge, { consumer }, undefined, decodeIncoming).tie(this)
     return { [Symbol.asyncIterator]: open }
+  }
+
+  /**
+   * Yields this shard's rows of a Postgres table in batches, until the work should drain. Claim each
+   * batch in a transaction of its own, which also saves the shard's position. Don't use the
+   * checkpoint for anything else.
+   *
+   * @param table A table in the node's own database, written as in SQL.
+   *
+   * @throws {LeaseLostError} If the lease is lost.
+   * @throws {InvalidError} If rows could be skipped, for example because the sequence was reset.
+   */
+  async *batches(table: string, options?: BatchOptions): AsyncIterableIterator<Batch> {
+    const lease = this.handle
+    const settings = { ...convert(BATCHES, options), lease, table: text(table, 'table') }
+    const batches = (await this.request({ open_batches: settings })) as number
+    while (await this.request({ next_batch: { lease, batches } })) yield new Batch(this, batches)
   }
 }
 

@@ -6,6 +6,8 @@ mod driver;
 mod served;
 mod service;
 mod shard_lease;
+#[cfg(feature = "postgres")]
+mod table_readers;
 
 pub use config::{DEFAULT_SHARDS, OnError, ShardConfig};
 #[doc(inline)]

@@ -4,6 +4,141 @@
 create function {schema}.schema_version_7() returns integer
 language sql immutable as $$ select 7 $$;
 
+create function {schema}.claim_batch(
+    the_key text, its_token bigint, relation regclass, the_column text, generation text,
+    bound bigint, its_shard integer, shard_count integer, key_column text, expression text,
+    most integer, idle_timeout integer
+)
+returns text language plpgsql volatile set enable_sort = off set jit = off as $$
+declare
+    -- Keeps the statement short if few rows belong to the shard.
+    max_scanned constant integer := 1000000;
+    after bigint;
+    upto bigint := bound;
+    ids bigint[];
+begin
+    perform {schema}.check_batch(relation, generation);
+    perform {schema}.limit_idle_time(idle_timeout);
+    after := coalesce({schema}.load_in(the_key, its_token)::bigint, -9223372036854775808);
+    if bound::numeric - after > max_scanned then
+        execute format('select least(min(%1$I)::numeric + $2, $3) from %2$s where %1$I > $1',
+            the_column, relation) into upto using after, max_scanned, bound;
+    end if;
+    execute format(
+        'select array(select %1$I from %2$s where %1$I > $1 and %1$I <= $2 and %3$s order by 1 limit $3)',
+        the_column, relation,
+        {schema}.shard_filter(relation, key_column, expression, its_shard, shard_count))
+        into ids using after, upto, most;
+    -- Unless the batch is full, the shard has no other rows up to there.
+    upto := coalesce(ids[most], greatest(upto, after));
+    perform pg_catalog.set_config('coordinator.batch', upto || '/' || the_key, true);
+    -- A commit runs the query of a holdable cursor, so it fails until `save_batch` closes this (C8).
+    execute 'declare coordinator_batch no scroll cursor with hold for select {schema}.refuse_commit()';
+    return upto || ':' || pg_catalog.array_to_string(ids, ',');
+end $$;
+
+create function {schema}.save_batch(the_key text, its_token bigint, upto bigint)
+returns void language plpgsql volatile as $$
+begin
+    -- The end of the transaction resets the setting, as does rolling back to before the claim.
+    if pg_catalog.current_setting('coordinator.batch', true) is distinct from upto || '/' || the_key
+    then
+        perform {schema}.refuse_batch('CO007', 'the transaction that claimed the batch has ended; '
+            'don''t commit or roll back while you handle a batch, and use the same connection');
+    end if;
+    perform {schema}.save_in(the_key, its_token, upto::text);
+    execute 'close coordinator_batch';
+    perform pg_catalog.set_config('coordinator.batch', 'saved', true);
+end $$;
+
+create function {schema}.refuse_commit() returns void language plpgsql volatile as $$
+begin
+    perform {schema}.refuse_batch('CO007', 'cannot commit before the batch''s position is saved, '
+        'because its events would be applied again; commit after the whole batch has been handled');
+end $$;
+
+create function {schema}.check_batch(relation regclass, generation text)
+returns void language plpgsql volatile as $$
+begin
+    if pg_catalog.pg_is_in_recovery() then
+        perform {schema}.refuse_batch('CO005',
+            'the transaction is on a standby, which may lack rows; connect to the primary');
+    elsif pg_catalog.current_setting('coordinator.batch', true) <> '' then
+        perform {schema}.refuse_batch('CO007', 'this transaction has already claimed a batch; '
+            'commit after each batch, and don''t share a connection between shards');
+    elsif pg_catalog.row_security_active(relation) then
+        perform {schema}.refuse_batch('CO005', {schema}.row_security_problem());
+    elsif generation <> {schema}.table_generation(relation, split_part(generation, '/', 1)::oid) then
+        perform {schema}.refuse_batch('CO006', 'the server or the table''s sequence has changed '
+            'since the batch was prepared; roll back and take the next batch, and if this repeats, '
+            'connect to the same server as the node');
+    end if;
+end $$;
+
+create function {schema}.limit_idle_time(milliseconds integer)
+returns void language plpgsql volatile as $$
+declare
+    setting constant text := 'idle_in_transaction_session_timeout';
+    was constant interval := pg_catalog.current_setting(setting);
+begin
+    if was = '0' or was > milliseconds * interval '1 millisecond' then
+        perform pg_catalog.set_config(setting, milliseconds::text, true);
+    end if;
+end $$;
+
+create function {schema}.shard_filter(
+    relation regclass, key_column text, expression text, its_shard integer, shard_count integer
+)
+returns text language plpgsql volatile as $$
+declare
+    hash constant text := case
+        when key_column <> '' then {schema}.key_hash(relation, key_column, shard_count)
+        else nullif(expression, '') end;
+begin
+    if hash is null then
+        return 'true';
+    end if;
+    -- The line break ends a comment in the expression.
+    return format(E'coalesce(((%1$s\n)::bigint %% %2$s + %2$s) %% %2$s, 0) = %3$s',
+        hash, shard_count, its_shard);
+end $$;
+
+create function {schema}.key_hash(relation regclass, key_column text, shard_count integer)
+returns text language plpgsql volatile as $$
+declare
+    key_type pg_catalog.pg_type;
+    digest constant text := format('sha256(convert_to(%I::text, ''UTF8''))', key_column);
+begin
+    select t.* into key_type from pg_catalog.pg_attribute as a
+        join pg_catalog.pg_type as t on t.oid = a.atttypid
+        where a.attrelid = relation and a.attname = key_column and not a.attisdropped;
+    if not found then
+        perform {schema}.refuse_batch('CO005', format('column "%s" does not exist; pass the key '
+            'column''s name in the database as `key`, or SQL as `expression`', key_column));
+    end if;
+    while key_type.typtype = 'd' loop
+        select t.* into key_type from pg_catalog.pg_type as t where t.oid = key_type.typbasetype;
+    end loop;
+    if key_type.oid in ('int2'::regtype, 'int4'::regtype, 'int8'::regtype) then
+        return pg_catalog.quote_ident(key_column);
+    elsif key_type.typcategory <> 'S' and key_type.oid <> 'uuid'::regtype then
+        perform {schema}.refuse_batch('CO005', format('key "%s" has type %s; use an integer, text or '
+            'UUID column, or pass SQL that gives an integer as `expression`',
+            key_column, key_type.oid::regtype));
+    elsif 256 % shard_count = 0 then
+        -- The other bytes don't change the remainder.
+        return format('get_byte(%s, 0)', digest);
+    end if;
+    return format('(select get_byte(h, 0) + get_byte(h, 1) * 256 + get_byte(h, 2) * 65536 '
+        '+ get_byte(h, 3) * 16777216::bigint from %s as h)', digest);
+end $$;
+
+create function {schema}.refuse_batch(code text, problem text)
+returns void language plpgsql volatile as $$
+begin
+    raise exception '%', problem using errcode = code, detail = problem;
+end $$;
+
 create function {schema}.log_resume(
     wanted uuid[], after_xid xid8, after_id bigint, stored_at bigint, since bigint
 )
@@ -79,4 +214,156 @@ begin
             where first.topic = any (wanted) and first.at >= moment
             order by first.xid, first.id limit 1
         ) as before on true;
+end $$;
+
+create or replace procedure {schema}.safe_id(
+    the_table text, the_column text default 'id', inout id bigint default null
+)
+language plpgsql as $$
+declare
+    seen record;
+    pause float8 := 0.002;
+    warn_at timestamptz := clock_timestamp() + interval '5 seconds';
+begin
+    call {schema}.call_safe_id_outside_a_transaction();
+    select * into seen from {schema}.observe_table(the_table, the_column, null);
+    id := seen.candidate;
+    if id is distinct from seen.highest then
+        raise notice '% has IDs that are ahead of its sequence, which can''t be read yet', the_table
+            using hint = 'Advance the sequence with setval.';
+    end if;
+    -- Release the lock on the sequence, or two readers would wait for each other.
+    commit;
+    while seen.writers <> '{}' loop
+        perform pg_catalog.pg_sleep(pause);
+        pause := least(pause * 2, 0.1);
+        exit when not seen.writers && {schema}.sequence_writers(seen.id_sequence);
+        if clock_timestamp() >= warn_at then
+            raise warning 'reading % is waiting for %', the_table,
+                {schema}.describe_writers(the_table, the_column, seen.writers);
+            warn_at := clock_timestamp() + interval '1 minute';
+        end if;
+        commit;
+    end loop;
+    commit;
+end $$;
+
+create function {schema}.poll_event_table(
+    the_table text, the_column text, known bigint, keyspace_ids uuid[], shard_ids integer[],
+    out generation text, out highest bigint, out candidate bigint, out writers text[],
+    out names text[], out positions text[], out drawn bigint, out problem text
+)
+language plpgsql volatile set lock_timeout = '1s' as $$
+declare
+    id_sequence regclass;
+    relation regclass;
+begin
+    positions := array(
+        select (select c.position from {schema}.checkpoint as c
+            where c.keyspace_id = one.keyspace_id and c.shard = one.shard)
+        from rows from (pg_catalog.unnest(keyspace_ids), pg_catalog.unnest(shard_ids))
+            with ordinality as one (keyspace_id, shard, place)
+        order by one.place);
+    select seen.id_sequence, seen.highest, seen.candidate, seen.writers
+        into id_sequence, highest, candidate, writers
+        from {schema}.observe_table(the_table, the_column, known) as seen;
+    relation := the_table::regclass;
+    if positions <> '{}' then
+        names := (pg_catalog.pg_identify_object_as_address(
+            'pg_catalog.pg_class'::regclass, relation, 0)).object_names;
+        problem := {schema}.consumer_problem(relation);
+        drawn := {schema}.last_drawn(id_sequence);
+    end if;
+    generation := {schema}.table_generation(relation, id_sequence);
+end $$;
+
+create function {schema}.table_generation(relation regclass, id_sequence regclass)
+returns text language plpgsql volatile as $$
+begin
+    return pg_catalog.concat_ws('/', id_sequence::oid, pg_catalog.pg_relation_filenode(id_sequence),
+        relation::oid, {schema}.session_identity());
+end $$;
+
+create function {schema}.consumer_problem(relation regclass)
+returns text language plpgsql volatile as $$
+declare
+    subscription name;
+begin
+    if exists (select from pg_catalog.pg_subscription_rel) then
+        with recursive tree (member) as (
+            select relation::oid
+            union select i.inhrelid from pg_catalog.pg_inherits as i
+                join tree on i.inhparent = tree.member
+        )
+        select s.subname into subscription from pg_catalog.pg_subscription_rel as r
+            join pg_catalog.pg_subscription as s on s.oid = r.srsubid
+            where s.subenabled and (r.srrelid in (select member from tree)
+                or r.srrelid in (select pg_catalog.pg_partition_ancestors(relation)));
+    end if;
+    if subscription is not null then
+        return format('subscription %I fills it with IDs that another server has drawn; '
+            'consume the table on the publisher', subscription);
+    end if;
+    -- The poll only needs the highest ID, so a policy that shows it every row is enough.
+    if pg_catalog.row_security_active(relation) then
+        if not (
+            select coalesce(bool_or(p.polpermissive
+                and pg_catalog.pg_get_expr(p.polqual, p.polrelid) = 'true')
+                and bool_and(p.polpermissive), false)
+            from pg_catalog.pg_policy as p
+            where p.polrelid = relation and p.polcmd in ('r', '*') and exists (
+                select from pg_catalog.unnest(p.polroles) as one
+                where one = 0 or pg_catalog.pg_has_role(one, 'usage')))
+        then
+            return {schema}.row_security_problem();
+        end if;
+    end if;
+    return null;
+end $$;
+
+create function {schema}.row_security_problem()
+returns text language sql stable as $$
+    select format('row-level security may hide rows from role %I; connect as a role with '
+        'BYPASSRLS, or as the table''s owner without FORCE ROW LEVEL SECURITY', current_user)
+$$;
+
+create or replace function {schema}.observe_table(
+    the_table text, the_column text, known bigint,
+    out id_sequence regclass, out highest bigint, out candidate bigint, out writers text[]
+)
+language plpgsql volatile set jit = off as $$
+declare
+    query text;
+    drawn bigint;
+begin
+    id_sequence := {schema}.id_sequence(the_table, the_column);
+    query := format('select max(%I) from %s', the_column, the_table::regclass);
+    execute query into highest;
+    candidate := highest;
+    if highest is null or highest <= known then
+        return;
+    end if;
+    drawn := {schema}.last_drawn(id_sequence);
+    if drawn is null or drawn < highest then
+        execute query || format(' where %I <= $1', the_column) into candidate using drawn;
+    end if;
+    if candidate is null or candidate <= known then
+        return;
+    end if;
+    writers := {schema}.sequence_writers(id_sequence);
+end $$;
+
+create function {schema}.last_drawn(id_sequence regclass)
+returns bigint language plpgsql volatile as $$
+declare
+    -- Selecting from the sequence could return a value that is up to 32 too high.
+    drawn bigint := pg_catalog.pg_sequence_last_value(id_sequence);
+begin
+    if drawn is null and pg_catalog.has_sequence_privilege(id_sequence, 'select') then
+        -- Nothing has been drawn since `setval(s, n, false)` or a restart, so the sequence holds the
+        -- next ID. That value is exact if still nothing has been drawn afterward.
+        execute format('select last_value - 1 from %s', id_sequence) into drawn;
+        drawn := coalesce(pg_catalog.pg_sequence_last_value(id_sequence), drawn);
+    end if;
+    return drawn;
 end $$;

@@ -11,8 +11,21 @@ declare
     new_relations text[] := array[]::text[];
     new_functions text[] := array[
         '{schema}.schema_version_7()',
+        '{schema}.claim_batch(the_key text, its_token bigint, relation regclass, the_column text, generation text, bound bigint, its_shard integer, shard_count integer, key_column text, expression text, most integer, idle_timeout integer)',
+        '{schema}.save_batch(the_key text, its_token bigint, upto bigint)',
+        '{schema}.refuse_commit()',
+        '{schema}.check_batch(relation regclass, generation text)',
+        '{schema}.limit_idle_time(milliseconds integer)',
+        '{schema}.shard_filter(relation regclass, key_column text, expression text, its_shard integer, shard_count integer)',
+        '{schema}.key_hash(relation regclass, key_column text, shard_count integer)',
+        '{schema}.refuse_batch(code text, problem text)',
         '{schema}.log_resume(wanted uuid[], after_xid xid8, after_id bigint, stored_at bigint, since bigint)',
-        '{schema}.log_resume_numbers(wanted uuid[], after bigint[], stored_at bigint, since bigint)']::text[];
+        '{schema}.log_resume_numbers(wanted uuid[], after bigint[], stored_at bigint, since bigint)',
+        '{schema}.poll_event_table(the_table text, the_column text, known bigint, keyspace_ids uuid[], shard_ids integer[], out generation text, out highest bigint, out candidate bigint, out writers text[], out names text[], out positions text[], out drawn bigint, out problem text)',
+        '{schema}.table_generation(relation regclass, id_sequence regclass)',
+        '{schema}.consumer_problem(relation regclass)',
+        '{schema}.row_security_problem()',
+        '{schema}.last_drawn(id_sequence regclass)']::text[];
     replaced_definers text[] := array[]::text[];
     model pg_catalog.pg_class;
     object text;

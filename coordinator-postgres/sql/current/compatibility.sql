@@ -83,6 +83,24 @@ begin
 end $$;
 
 --
+-- Called by version 6 clients
+--
+
+-- Calls `observe_table` for a client that keeps the results and never waits on the server (C5).
+-- `generation` changes whenever IDs may be drawn again: after a restart, or a reset of the sequence.
+create or replace function {schema}.poll_table(
+    the_table text, the_column text, known bigint,
+    out generation text, out highest bigint, out candidate bigint, out writers text[]
+)
+language plpgsql volatile set lock_timeout = '1s' as $$
+begin
+    select {schema}.session_identity() || '/' || pg_catalog.pg_relation_filenode(seen.id_sequence),
+            seen.highest, seen.candidate, seen.writers
+        into generation, highest, candidate, writers
+        from {schema}.observe_table(the_table, the_column, known) as seen;
+end $$;
+
+--
 -- Called by version 1 to 6 clients
 --
 

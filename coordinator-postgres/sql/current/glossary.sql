@@ -13,6 +13,7 @@
 --   documents.sql      decoding of assignments for the `owners` view
 --   fences.sql         fencing for application transactions
 --   tables.sql         reading an application's table in ID order
+--   batches.sql        claiming and saving a batch of that table's IDs
 --   bus.sql            publishing from SQL and reading the durable log
 --   topic_ids.sql      the hash function for topic IDs
 --   identity.sql       data loss and clock steps
@@ -71,3 +72,5 @@
 --   CO003              the fenced key is unknown
 --   CO004              the lease belongs to a different store
 --   CO005              the application's table can't be read safely in ID order
+--   CO006              a batch's bound is from another server or sequence
+--   CO007              the transaction that claims a batch was misused

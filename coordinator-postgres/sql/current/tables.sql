@@ -30,7 +30,7 @@ begin
         if clock_timestamp() >= warn_at then
             raise warning 'reading % is waiting for %', the_table,
                 {schema}.describe_writers(the_table, the_column, seen.writers);
-            warn_at := 'infinity';
+            warn_at := clock_timestamp() + interval '1 minute';
         end if;
         commit;
     end loop;
@@ -83,18 +83,90 @@ returns text language sql volatile as $$
 $$;
 
 -- Calls `observe_table` for a client that keeps the results and never waits on the server (C5).
--- `generation` changes whenever IDs may be drawn again: after a restart, or a reset of the sequence.
-create or replace function {schema}.poll_table(
-    the_table text, the_column text, known bigint,
-    out generation text, out highest bigint, out candidate bigint, out writers text[]
+--
+-- For shards that consume the table in batches, it also returns their `positions`, a value of the
+-- sequence that was read after those (`drawn`), and any `problem` that stops them (C7).
+create or replace function {schema}.poll_event_table(
+    the_table text, the_column text, known bigint, keyspace_ids uuid[], shard_ids integer[],
+    out generation text, out highest bigint, out candidate bigint, out writers text[],
+    out names text[], out positions text[], out drawn bigint, out problem text
 )
 language plpgsql volatile set lock_timeout = '1s' as $$
+declare
+    id_sequence regclass;
+    relation regclass;
 begin
-    select {schema}.session_identity() || '/' || pg_catalog.pg_relation_filenode(seen.id_sequence),
-            seen.highest, seen.candidate, seen.writers
-        into generation, highest, candidate, writers
+    positions := array(
+        select (select c.position from {schema}.checkpoint as c
+            where c.keyspace_id = one.keyspace_id and c.shard = one.shard)
+        from rows from (pg_catalog.unnest(keyspace_ids), pg_catalog.unnest(shard_ids))
+            with ordinality as one (keyspace_id, shard, place)
+        order by one.place);
+    select seen.id_sequence, seen.highest, seen.candidate, seen.writers
+        into id_sequence, highest, candidate, writers
         from {schema}.observe_table(the_table, the_column, known) as seen;
+    relation := the_table::regclass;
+    if positions <> '{}' then
+        names := (pg_catalog.pg_identify_object_as_address(
+            'pg_catalog.pg_class'::regclass, relation, 0)).object_names;
+        problem := {schema}.consumer_problem(relation);
+        drawn := {schema}.last_drawn(id_sequence);
+    end if;
+    generation := {schema}.table_generation(relation, id_sequence);
 end $$;
+
+-- Returns a value that changes whenever IDs may be drawn again: on another server, after a restart,
+-- or when the table or its sequence is replaced or reset. It starts with the sequence's OID.
+create or replace function {schema}.table_generation(relation regclass, id_sequence regclass)
+returns text language plpgsql volatile as $$
+begin
+    return pg_catalog.concat_ws('/', id_sequence::oid, pg_catalog.pg_relation_filenode(id_sequence),
+        relation::oid, {schema}.session_identity());
+end $$;
+
+-- Says why consumers would wait forever or skip rows, or returns null (C7).
+create or replace function {schema}.consumer_problem(relation regclass)
+returns text language plpgsql volatile as $$
+declare
+    subscription name;
+begin
+    if exists (select from pg_catalog.pg_subscription_rel) then
+        with recursive tree (member) as (
+            select relation::oid
+            union select i.inhrelid from pg_catalog.pg_inherits as i
+                join tree on i.inhparent = tree.member
+        )
+        select s.subname into subscription from pg_catalog.pg_subscription_rel as r
+            join pg_catalog.pg_subscription as s on s.oid = r.srsubid
+            where s.subenabled and (r.srrelid in (select member from tree)
+                or r.srrelid in (select pg_catalog.pg_partition_ancestors(relation)));
+    end if;
+    if subscription is not null then
+        return format('subscription %I fills it with IDs that another server has drawn; '
+            'consume the table on the publisher', subscription);
+    end if;
+    -- The poll only needs the highest ID, so a policy that shows it every row is enough.
+    if pg_catalog.row_security_active(relation) then
+        if not (
+            select coalesce(bool_or(p.polpermissive
+                and pg_catalog.pg_get_expr(p.polqual, p.polrelid) = 'true')
+                and bool_and(p.polpermissive), false)
+            from pg_catalog.pg_policy as p
+            where p.polrelid = relation and p.polcmd in ('r', '*') and exists (
+                select from pg_catalog.unnest(p.polroles) as one
+                where one = 0 or pg_catalog.pg_has_role(one, 'usage')))
+        then
+            return {schema}.row_security_problem();
+        end if;
+    end if;
+    return null;
+end $$;
+
+create or replace function {schema}.row_security_problem()
+returns text language sql stable as $$
+    select format('row-level security may hide rows from role %I; connect as a role with '
+        'BYPASSRLS, or as the table''s owner without FORCE ROW LEVEL SECURITY', current_user)
+$$;
 
 -- Returns the highest visible ID, and the highest one that the sequence has issued (`candidate`).
 -- All IDs up to `candidate` are final once `writers` have ended (C3). Reading `pg_locks` is costly,
@@ -115,15 +187,7 @@ begin
     if highest is null or highest <= known then
         return;
     end if;
-    -- Selecting from the sequence could return a value that is up to 32 too high. This function is
-    -- exact, but makes us look like a writer until the transaction ends.
-    drawn := pg_catalog.pg_sequence_last_value(id_sequence);
-    if drawn is null and pg_catalog.has_sequence_privilege(id_sequence, 'select') then
-        -- Nothing has been drawn since `setval(s, n, false)` or a restart, so the sequence holds the
-        -- next ID. That value is exact if still nothing has been drawn afterward.
-        execute format('select last_value - 1 from %s', id_sequence) into drawn;
-        drawn := coalesce(pg_catalog.pg_sequence_last_value(id_sequence), drawn);
-    end if;
+    drawn := {schema}.last_drawn(id_sequence);
     if drawn is null or drawn < highest then
         execute query || format(' where %I <= $1', the_column) into candidate using drawn;
     end if;
@@ -131,6 +195,23 @@ begin
         return;
     end if;
     writers := {schema}.sequence_writers(id_sequence);
+end $$;
+
+-- Returns the last value that a sequence has issued, or null if that is unknown. This makes the
+-- caller look like a writer until its transaction ends.
+create or replace function {schema}.last_drawn(id_sequence regclass)
+returns bigint language plpgsql volatile as $$
+declare
+    -- Selecting from the sequence could return a value that is up to 32 too high.
+    drawn bigint := pg_catalog.pg_sequence_last_value(id_sequence);
+begin
+    if drawn is null and pg_catalog.has_sequence_privilege(id_sequence, 'select') then
+        -- Nothing has been drawn since `setval(s, n, false)` or a restart, so the sequence holds the
+        -- next ID. That value is exact if still nothing has been drawn afterward.
+        execute format('select last_value - 1 from %s', id_sequence) into drawn;
+        drawn := coalesce(pg_catalog.pg_sequence_last_value(id_sequence), drawn);
+    end if;
+    return drawn;
 end $$;
 
 -- Returns the virtual IDs of the other transactions that have used a sequence. `nextval` holds this

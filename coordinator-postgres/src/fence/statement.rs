@@ -1,7 +1,9 @@
 //! The SQL that fences a transaction, independent of any client library.
 
+use std::fmt::Write as _;
+
 use coordinator_backend_kit::check_position;
-use coordinator_core::{BoxError, Lease, StoreId};
+use coordinator_core::{BoxError, Key, Lease, StoreId};
 
 use super::error::FenceError;
 use crate::names::Schema;
@@ -46,6 +48,27 @@ impl FenceStatement {
         Ok(statement)
     }
 
+    /// Calls a function that takes the key, the token and then `arguments`, each with its SQL type.
+    pub(crate) fn with_arguments(
+        lease: &Lease,
+        function: &str,
+        arguments: impl IntoIterator<Item = (&'static str, String)>,
+    ) -> Result<Self, FenceError> {
+        let mut call = format!("{function}($3, $4::text::bigint");
+        let mut values = Vec::new();
+        for (number, (sql_type, value)) in (5..).zip(arguments) {
+            write!(call, ", ${number}::text::{sql_type}").ok();
+            values.push(value);
+        }
+        let mut statement = Self::calling(lease, &format!("{call})"))?;
+        statement.parameters.extend(values);
+        Ok(statement)
+    }
+
+    pub(crate) fn key(&self) -> &Key {
+        &self.lease.key
+    }
+
     /// Returns the SQL. Its placeholders (`$1`, `$2`, …) each appear once, in order.
     pub fn sql(&self) -> &str {
         &self.sql
@@ -84,6 +107,8 @@ impl FenceStatement {
         }
     }
 
+    /// Calls one of the schema's functions, whose first arguments are the key (`$3`) and the token
+    /// (`$4`).
     fn calling(lease: &Lease, function: &str) -> Result<Self, FenceError> {
         let Location { cluster, database, schema } =
             location(&lease.store).ok_or_else(|| FenceError::OtherStore {

@@ -16,7 +16,7 @@ use crate::protocol::{Answer, Fence, FenceAction};
 /// How the check for a transaction fails.
 const NO_SUCH_SAVEPOINT: &str = "1305";
 
-pub(super) fn step(held: &HeldLease, request: &Fence) -> Result<Step, Error> {
+pub(super) fn step(held: &HeldLease, action: &FenceAction, request: &Fence) -> Result<Step, Error> {
     // The backend would start a read-only transaction, which a pooled connection must not keep.
     if let Some(Answer::Error { code, .. }) = request.answers.last()
         && code.as_deref() == Some(NO_SUCH_SAVEPOINT)
@@ -27,7 +27,7 @@ pub(super) fn step(held: &HeldLease, request: &Fence) -> Result<Step, Error> {
     let mut replay = Replay { answers: request.answers.iter(), next: None };
     let mut position = None;
     for lease in held.parts()? {
-        let fence = match &request.action {
+        let fence = match action {
             FenceAction::Fence | FenceAction::Load => FenceStatement::load(&lease),
             FenceAction::Save(position) => FenceStatement::save(&lease, position.clone()),
         };

@@ -14,11 +14,15 @@ const NO_ACTIVE_TRANSACTION: &str = "25P01";
 const UNKNOWN_KEY: &str = "CO003";
 
 /// Also returns the server process that runs the transaction, once that is fenced.
-pub(super) fn step(held: &HeldLease, request: &Fence) -> Result<(Step, Option<String>), Error> {
+pub(super) fn step(
+    held: &HeldLease,
+    action: &FenceAction,
+    request: &Fence,
+) -> Result<(Step, Option<String>), Error> {
     let fences = held
         .parts()?
         .into_iter()
-        .map(|lease| fence_of(&lease, &request.action))
+        .map(|lease| fence_of(&lease, action))
         .collect::<Result<Vec<_>, _>>()?;
     let step = match request.answers.last() {
         None => {
@@ -45,7 +49,9 @@ pub(super) fn step(held: &HeldLease, request: &Fence) -> Result<(Step, Option<St
         }
         Some(Answer::Error { code, detail }) => {
             let fence = fences.first().ok_or_else(Error::released)?;
-            check_failure(held, fence, code.as_deref(), detail.as_deref())?;
+            let code = code.as_deref();
+            let error = fence.error(code, detail.as_deref(), "the statement failed".into());
+            check_failure(held, &error, code)?;
             Step::Rethrow
         }
     };
@@ -62,13 +68,23 @@ fn fence_of(lease: &Lease, action: &FenceAction) -> Result<FenceStatement, Error
 }
 
 fn statement(fence: &FenceStatement, style: Placeholders) -> Statement {
-    let mut sql = format!(
+    let sql = format!(
         "select pg_catalog.pg_backend_pid() || coalesce(':' || position, '') as value \
          from ({}) as fence (store, position)",
         fence.sql()
     );
-    let mut parameters = fence.parameters().to_vec();
-    for (number, parameter) in (1..).zip(&parameters) {
+    with_placeholders(sql, fence.parameters(), style)
+}
+
+/// Converts a query's `$1`, `$2`, … to the client's own placeholders.
+pub(super) fn with_placeholders(
+    mut sql: String,
+    parameters: &[String],
+    style: Placeholders,
+) -> Statement {
+    // Backward, because `$1` is also the start of `$10`.
+    for (index, parameter) in parameters.iter().enumerate().rev() {
+        let number = index + 1;
         let replacement = match style {
             Placeholders::Dollar => break,
             Placeholders::Percent => "%s".to_owned(),
@@ -80,9 +96,7 @@ fn statement(fence: &FenceStatement, style: Placeholders) -> Statement {
             sql = sql.replace(&format!("{before}${number}"), &format!("{before}{replacement}"));
         }
     }
-    if let Placeholders::None = style {
-        parameters.clear();
-    }
+    let parameters = if let Placeholders::None = style { Vec::new() } else { parameters.to_vec() };
     Statement { sql, parameters, is_query: true }
 }
 
@@ -96,14 +110,14 @@ fn literal(text: &str) -> String {
 }
 
 /// Fails if the error concerns the lease rather than the user's connection.
-fn check_failure(
+pub(super) fn check_failure(
     held: &HeldLease,
-    fence: &FenceStatement,
+    error: &FenceError,
     code: Option<&str>,
-    detail: Option<&str>,
 ) -> Result<(), Error> {
-    Err(match fence.error(code, detail, "the statement failed".into()) {
+    Err(match error {
         _ if code == Some(NO_ACTIVE_TRANSACTION) => no_transaction(),
+        FenceError::Lost(lost) => held.lose(lost.clone()),
         FenceError::Refused { .. } => held.revoke(LostCause::Superseded),
         FenceError::NoRow { .. } => held.revoke(LostCause::StoreReset),
         FenceError::Conflict { .. } if code == Some(UNKNOWN_KEY) => {
@@ -111,7 +125,7 @@ fn check_failure(
                            or serializable, acquire the lease before the transaction's first query";
             Error::new(Kind::Invalid, message)
         }
-        error @ FenceError::OtherStore { .. } => invalid(&error),
+        FenceError::OtherStore { .. } => invalid(error),
         _ => return Ok(()),
     })
 }

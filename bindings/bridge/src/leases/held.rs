@@ -4,8 +4,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use coordinator_node::core::Key;
+use coordinator_node::postgres::{BatchConfig, EventTable};
 use coordinator_node::{
-    DenseShard, Leadership, Lease, LeaseGuard as _, LeaseView, LockGuard, Lost, LostCause,
+    Batches, DenseShard, Leadership, Lease, LeaseGuard as _, LeaseView, LockGuard, Lost, LostCause,
     MultiLockGuard, OwnedItem, OwnedShard, Permit, ScheduledRun,
 };
 use futures_util::FutureExt as _;
@@ -14,6 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Terms;
+use crate::batches::CurrentLoop;
 use crate::error::{Error, Kind};
 use crate::events::{Events, Notice};
 use crate::table::{Handle, lock};
@@ -92,6 +94,7 @@ pub(crate) struct HeldLease {
     /// Fires when the work has stopped.
     pub(crate) finished: CancellationToken,
     pub(super) acquired: Instant,
+    pub(crate) batches: CurrentLoop,
 }
 
 impl HeldLease {
@@ -109,6 +112,7 @@ impl HeldLease {
             settled: finished.child_token(),
             finished,
             acquired: Instant::now(),
+            batches: CurrentLoop::default(),
         }
     }
 
@@ -244,6 +248,17 @@ impl HeldLease {
         match &*self.guard()? {
             Guard::Shard(shard) => Ok(shard.owns(key)),
             Guard::Dense(shard) => Ok(shard.owns(key)),
+            _ => Err(requires("a shard")),
+        }
+    }
+
+    pub(crate) fn open_batches(
+        &self,
+        table: &EventTable,
+        config: BatchConfig,
+    ) -> Result<Batches, Error> {
+        match &*self.guard()? {
+            Guard::Shard(shard) => Ok(shard.batches(table, config)?),
             _ => Err(requires("a shard")),
         }
     }

@@ -37,6 +37,7 @@ from ._native import __version__ as __version__
 
 __all__ = [
     "BadCheckpoint",
+    "Batch",
     "Closed",
     "CoordinatorError",
     "DenseShard",
@@ -73,6 +74,7 @@ __all__ = [
 if TYPE_CHECKING:
     from . import sync
     from ._asyncio import (
+        Batch,
         DenseShard,
         Item,
         Lease,

@@ -11,6 +11,8 @@ use tokio::sync::Notify;
 
 use super::ShardConfig;
 use super::shard_lease::{GrantId, ShardLease};
+#[cfg(feature = "postgres")]
+use super::table_readers::TableReaders;
 use crate::bus::Bus;
 use crate::members::Membership;
 use crate::runtime::context::Context;
@@ -47,6 +49,8 @@ pub(crate) struct ServedKeyspace {
     pub(crate) store_id: StoreId,
     pub(crate) keyspace: Keyspace,
     pub(crate) failing: Arc<FailingWork>,
+    #[cfg(feature = "postgres")]
+    pub(crate) table_readers: Arc<TableReaders>,
     /// Set from the time a service starts validating until it is dropped.
     reserved: Mutex<bool>,
     commands: Mutex<PendingCommands>,
@@ -101,6 +105,8 @@ impl ServedKeyspace {
         Self {
             store_id: store.store(),
             failing: FailingWork::new(&context, &membership, &keyspace),
+            #[cfg(feature = "postgres")]
+            table_readers: TableReaders::new(&context, &keyspace),
             context,
             membership,
             bus,

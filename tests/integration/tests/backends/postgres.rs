@@ -37,6 +37,7 @@ mod silence;
 mod single_leases;
 mod store;
 mod store_time;
+mod table_batches;
 mod takeovers;
 mod upgrades;
 mod waits;

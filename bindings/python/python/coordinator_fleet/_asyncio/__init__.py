@@ -1,11 +1,13 @@
 """The asyncio API, which the top-level package exports."""
 
+from .batches import Batch
 from .leases import DenseShard, Item, Lease, MultiLease, Permit, Run, Shard
 from .lock import Lock
 from .node import Node, connect
 from .stream import Stream
 
 __all__ = [
+    "Batch",
     "DenseShard",
     "Item",
     "Lease",

@@ -24,6 +24,7 @@ from .._core.operation import Operation
 from .._core.protocol import Duration
 from .._core.streams import consumer, tie
 from .._core.values import Gap, Message
+from .batches import Batch
 from .session import LoopLease, LoopSession
 from .stream import Reopening, Stream
 
@@ -203,6 +204,44 @@ class Shard(_Checkpointed, BaseShard[LoopSession]):
         several shards, the bus isn't durable, or the checkpoint isn't a cursor of this bus.
         """
         return Reopening(lambda: self.until_drain(Stream(self._session, consumer(self, topic))))
+
+    async def batches(
+        self,
+        table: str,
+        *,
+        key: str | None = None,
+        expression: str | None = None,
+        column: str = "id",
+        limit: int | None = None,
+        idle_timeout: Duration | None = None,
+    ) -> AsyncIterator[Batch]:
+        """Yield this shard's rows of a Postgres table in batches, until the work should drain.
+
+        Claim each batch in a transaction of its own, which also saves the shard's position. Don't
+        use the checkpoint for anything else. Raises `Invalid` if rows could be skipped.
+
+        Args:
+            table: A table in the node's own database, written as in SQL.
+            key: The integer, text or UUID column that divides the rows among the shards. A single
+                shard needs none. This is unrelated to `owns`.
+            expression: SQL for an integer, whose remainder divides the rows instead of `key`.
+            column: The ID column, which a sequence must fill.
+            limit: The maximum number of IDs in a batch. Defaults to 100.
+            idle_timeout: How long a batch's transaction may go without a statement before Postgres
+                ends it, so that a frozen process can't block the next owner. Defaults to 10 s.
+        """
+        request = self._request(
+            "open_batches",
+            table=table,
+            key=key,
+            expression=expression,
+            column=column,
+            limit=limit,
+            idle_timeout=idle_timeout,
+        )
+        handle = await self._session.run(request)
+        while await self._session.run(self._request("next_batch", batches=handle)):
+            yield Batch(self._fence, handle)
 
 
 class Item(_Checkpointed, BaseItem[LoopSession]):

@@ -17,6 +17,7 @@ class Fencing:
     Attributes:
         is_local: Whether the store is in memory, so that there was nothing to run.
         position: The stored checkpoint, if the action loads it.
+        ids: The IDs, if the action claims a batch.
     """
 
     def __init__(
@@ -24,6 +25,7 @@ class Fencing:
     ) -> None:
         self.is_local = False
         self.position: str | None = None
+        self.ids: list[int] = []
         self._lease, self._connection, self._driver = lease, connection, driver
         self._action = action
         self._answers: list[Fields] = []
@@ -49,6 +51,9 @@ class Fencing:
                 case "done":
                     self.position = step["position"]
                     return
+                case "claimed":
+                    self.ids = [int(id) for id in step["ids"]]
+                    return
                 case "local":
                     self.is_local = True
                     return
@@ -58,7 +63,7 @@ class Fencing:
     def succeed(self, rows: Any) -> None:
         """Record a statement's rows."""
         row = rows[0] if rows else (None,)
-        value = row["value"] if isinstance(row, Mapping) else row[0]
+        value = next(iter(row.values())) if isinstance(row, Mapping) else row[0]
         if isinstance(value, bytes | bytearray):
             value = value.decode()
         self._answers.append({"value": value})

@@ -3,12 +3,14 @@
 Exceptions and data types such as `LeaseLost` and `Message` are in `coordinator_fleet`.
 """
 
+from ._batches import Batch
 from ._leases import DenseShard, Item, Lease, MultiLease, Permit, Run, Shard
 from ._lock import Lock
 from ._node import Node
 from ._stream import Stream
 
 __all__ = [
+    "Batch",
     "DenseShard",
     "Item",
     "Lease",

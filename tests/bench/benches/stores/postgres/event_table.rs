@@ -1,16 +1,16 @@
-//! Consuming a table with eight shards. The baseline has the same shards and checkpoints, but reads
+//! Consuming a table in batches. The baseline has the same shards and checkpoints, but reads
 //! `id > position`, which can skip rows.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordinator_node::{Node, OwnedShard, ShardConfig, WorkResult};
-use coordinator_postgres::{EventTable, PostgresBackend, PostgresConfig, SaveIn as _};
+use coordinator_postgres::{BatchConfig, EventTable, PostgresBackend, PostgresConfig, SaveIn as _};
 use futures_util::future::try_join_all;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
-use tokio_postgres::NoTls;
+use tokio_postgres::{Client, NoTls, Row};
 
 use super::Bench;
 use super::baseline::{Session, session};
@@ -20,20 +20,23 @@ use crate::messages::rate;
 use crate::nodes::TIMEOUT;
 
 const SHARDS: u16 = 8;
-const BATCH: usize = 50;
+const MANY_SHARDS: u16 = 64;
+/// The library's default batch size, and the one that the manual of 0.1.5 used.
+const LIMIT: u32 = 100;
+const RECIPE_LIMIT: u32 = 50;
 const BACKLOG: u32 = 100_000;
 const WRITERS: usize = 8;
 /// How long the baseline sleeps when it finds no rows. Coordinator polls a busy table as often.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-const READ: &str = "SELECT id, extract(epoch FROM clock_timestamp() - at)::float8 FROM events \
-    WHERE id > $1 AND id <= $2 AND account % 8 = $3 ORDER BY id LIMIT 50";
+const SELECT: &str = "SELECT id, extract(epoch FROM clock_timestamp() - at)::float8 FROM events";
 const INSERT: &str = "INSERT INTO events (account) VALUES (floor(random() * 800))";
 const WARM_UP: &str = "INSERT INTO events (account) SELECT generate_series(0, 7)";
 
 #[derive(Clone, Copy)]
 enum Reader {
-    Baseline,
+    /// Has this batch size.
+    Baseline(u32),
     Ours,
 }
 
@@ -46,19 +49,19 @@ struct Consumer {
 
 impl Consumer {
     /// Starts reading after the ID `start`, and returns once every shard is running.
-    async fn start(bench: &Bench, reader: Reader, start: i64) -> anyhow::Result<Self> {
+    async fn start(bench: &Bench, reader: Reader, shards: u16, start: i64) -> anyhow::Result<Self> {
         let config = PostgresConfig::new(bench.url()).schema("event_table");
         let backend = PostgresBackend::connect(config).await?;
-        let table = match reader {
-            Reader::Baseline => None,
-            Reader::Ours => Some(backend.event_table("events", "id")),
+        let (table, limit) = match reader {
+            Reader::Baseline(limit) => (None, limit),
+            Reader::Ours => (Some(backend.event_table("events", "id")), LIMIT),
         };
         let group = format!("bench-{}", rand::random::<u64>());
         let node = Node::builder(group).backend(backend).start().await?;
         let (record, ages) = watch::channel(Vec::new());
-        let ready = Arc::new(tokio::sync::Barrier::new(usize::from(SHARDS) + 1));
-        let worker = Worker { url: bench.url(), table, start, ready: ready.clone(), record };
-        let sharding = node.sharding(ShardConfig::new("events", SHARDS));
+        let ready = Arc::new(tokio::sync::Barrier::new(usize::from(shards) + 1));
+        let worker = Worker { url: bench.url(), table, limit, start, ready: ready.clone(), record };
+        let sharding = node.sharding(ShardConfig::new("events", shards));
         let task = tokio::spawn(async { Ok(sharding.run(move |shard| worker.run(shard)).await?) });
         timeout(TIMEOUT, ready.wait()).await?;
         Ok(Self { node, task, ages })
@@ -80,6 +83,7 @@ struct Worker {
     url: String,
     /// `None` for the baseline.
     table: Option<EventTable>,
+    limit: u32,
     start: i64,
     ready: Arc<tokio::sync::Barrier>,
     record: watch::Sender<Vec<f64>>,
@@ -89,40 +93,67 @@ impl Worker {
     async fn run(self, shard: OwnedShard) -> WorkResult {
         let (mut client, connection) = tokio_postgres::connect(&self.url, NoTls).await?;
         tokio::spawn(connection);
-        let read = client.prepare(READ).await?;
-        let number = i32::from(shard.id().get());
+        shard.save(self.start).await?;
         self.ready.wait().await;
-        let mut position = self.start;
-        let mut is_behind = true;
-        while let Some(bound) = shard.until_drain(self.bound(position, is_behind)).await {
-            let bound = bound?;
+        match &self.table {
+            Some(table) => self.read_batches(&shard, table, &mut client).await,
+            None => self.read_by_hand(&shard, &mut client).await,
+        }
+    }
+
+    async fn read_batches(
+        &self,
+        shard: &OwnedShard,
+        table: &EventTable,
+        client: &mut Client,
+    ) -> WorkResult {
+        let look_up = client.prepare(&format!("{SELECT} WHERE id = ANY($1)")).await?;
+        let mut batches = shard.batches(table, BatchConfig::from("account").limit(self.limit))?;
+        while let Some(batch) = batches.next().await? {
             let mut tx = client.transaction().await?;
-            let loaded = shard.load_in(&mut tx).await?.unwrap_or(self.start);
-            let rows = tx.query(&read, &[&loaded, &bound, &number]).await?;
-            is_behind = rows.len() == BATCH;
-            position = if is_behind || self.table.is_none() {
-                rows.last().map_or(loaded, |row| row.get(0))
-            } else {
-                loaded.max(bound)
+            let claimed = batch.claim_in(&mut tx).await?;
+            let rows = match claimed.ids() {
+                [] => Vec::new(),
+                ids => tx.query(&look_up, &[&ids]).await?,
             };
-            if position > loaded {
-                shard.save_in(&mut tx, position).await?;
-            }
+            claimed.save_in(&mut tx).await?;
             tx.commit().await?;
-            let ages = rows.iter().map(|row| row.get::<_, f64>(1));
-            self.record.send_modify(|all| all.extend(ages));
+            self.record_ages(&rows);
         }
         Ok(())
     }
 
-    async fn bound(&self, position: i64, is_behind: bool) -> anyhow::Result<i64> {
-        if let Some(table) = &self.table {
-            return Ok(table.wait_for_rows(position).await?);
+    async fn read_by_hand(&self, shard: &OwnedShard, client: &mut Client) -> WorkResult {
+        let read = format!(
+            "{SELECT} WHERE id > $1 AND account % {} = {} ORDER BY id LIMIT {}",
+            shard.count(),
+            shard.id(),
+            self.limit
+        );
+        let read = client.prepare(&read).await?;
+        let mut is_behind = true;
+        let pause = async |is_behind: bool| {
+            if !is_behind {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        while shard.until_drain(pause(is_behind)).await.is_some() {
+            let mut tx = client.transaction().await?;
+            let position: i64 = shard.load_in(&mut tx).await?.unwrap_or(0);
+            let rows = tx.query(&read, &[&position]).await?;
+            is_behind = rows.len() == self.limit as usize;
+            if let Some(last) = rows.last() {
+                shard.save_in(&mut tx, last.get::<_, i64>(0)).await?;
+            }
+            tx.commit().await?;
+            self.record_ages(&rows);
         }
-        if !is_behind {
-            sleep(POLL_INTERVAL).await;
-        }
-        Ok(i64::MAX)
+        Ok(())
+    }
+
+    fn record_ages(&self, rows: &[Row]) {
+        let ages = rows.iter().map(|row| row.get::<_, f64>(1));
+        self.record.send_modify(|all| all.extend(ages));
     }
 }
 
@@ -142,25 +173,37 @@ async fn last_id(admin: &Session) -> anyhow::Result<i64> {
     Ok(admin.query_one("SELECT max(id) FROM events", &[]).await?.get(0))
 }
 
-/// Reads the last [`BACKLOG`] rows of a table, and then of one that is ten times as large.
+/// Reads the last [`BACKLOG`] rows of a table that is ten times as large.
 pub(super) async fn backlog(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
+    create_table(bench, 10 * BACKLOG).await?;
+    let catch_up = async |reader, shards| {
+        let mut consumer = Consumer::start(bench, reader, shards, i64::from(9 * BACKLOG)).await?;
+        let began = Instant::now();
+        consumer.until_read(BACKLOG as usize).await?;
+        let rate = rate(BACKLOG.into(), began.elapsed());
+        consumer.stop().await?;
+        anyhow::Ok(rate)
+    };
     let mut figures = Vec::new();
-    for rows in [BACKLOG, 10 * BACKLOG] {
-        create_table(bench, rows).await?;
-        let catch_up = async |reader| {
-            let mut consumer = Consumer::start(bench, reader, i64::from(rows - BACKLOG)).await?;
-            let began = Instant::now();
-            consumer.until_read(BACKLOG as usize).await?;
-            let rate = rate(BACKLOG.into(), began.elapsed());
-            consumer.stop().await?;
-            anyhow::Ok(rate)
-        };
-        let mut rounds = Vec::new();
+    for shards in [SHARDS, MANY_SHARDS] {
+        let mut with_defaults = Vec::new();
+        let mut with_same_limit = Vec::new();
         for _ in 0..bench.rounds(7) {
-            rounds.push((catch_up(Reader::Baseline).await?, catch_up(Reader::Ours).await?));
+            let small = catch_up(Reader::Baseline(RECIPE_LIMIT), shards).await?;
+            let ours = catch_up(Reader::Ours, shards).await?;
+            with_defaults.push((small, ours));
+            with_same_limit.push((catch_up(Reader::Baseline(LIMIT), shards).await?, ours));
         }
-        let label = format!("backlog in a table of {rows} rows; baseline: `id > position`");
-        figures.push(Figure::paired(&label, Unit::PerSecond, &rounds, Target::RatioAtLeast(0.8)));
+        for (limit, rounds) in [(RECIPE_LIMIT, with_defaults), (LIMIT, with_same_limit)] {
+            let label =
+                format!("backlog, {shards} shards; baseline: `id > position limit {limit}`");
+            figures.push(Figure::paired(
+                &label,
+                Unit::PerSecond,
+                &rounds,
+                Target::RatioAtLeast(0.8),
+            ));
+        }
     }
     Ok(figures)
 }
@@ -169,11 +212,14 @@ pub(super) async fn backlog(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
 pub(super) async fn delay(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let admin = create_table(bench, BACKLOG).await?;
     let mut figures = Vec::new();
-    for (label, events, pause_ms) in
-        [("about 100 inserts/s", 500, 10), ("an idle table", 15, 1_500)]
-    {
+    for (label, shards, events, pause_ms) in [
+        ("about 100 inserts/s", SHARDS, 500, 10),
+        ("an idle table", SHARDS, 15, 1_500),
+        ("about 100 inserts/s, 64 shards", MANY_SHARDS, 500, 10),
+    ] {
         let median_age = async |reader| {
-            let mut consumer = Consumer::start(bench, reader, last_id(&admin).await?).await?;
+            let mut consumer =
+                Consumer::start(bench, reader, shards, last_id(&admin).await?).await?;
             for _ in 0..events {
                 let pause = rand::random_range(pause_ms * 8 / 10..=pause_ms * 12 / 10);
                 sleep(Duration::from_millis(pause)).await;
@@ -183,7 +229,8 @@ pub(super) async fn delay(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
             consumer.stop().await?;
             anyhow::Ok(median(ages))
         };
-        let rounds = [(median_age(Reader::Baseline).await?, median_age(Reader::Ours).await?)];
+        let rounds =
+            [(median_age(Reader::Baseline(LIMIT)).await?, median_age(Reader::Ours).await?)];
         let label = format!("median delay, {label}");
         figures.push(Figure::paired(&label, Unit::Seconds, &rounds, Target::AtMost(0.1)));
     }
@@ -197,7 +244,7 @@ pub(super) async fn writers(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let sessions = try_join_all((0..WRITERS).map(|_| session(&url))).await?;
     let mut ages = Vec::new();
     let mut write_beside = async |reader| {
-        let mut consumer = Consumer::start(bench, reader, last_id(&admin).await?).await?;
+        let mut consumer = Consumer::start(bench, reader, SHARDS, last_id(&admin).await?).await?;
         // Opening the connections and planning their statements isn't part of the steady state.
         admin.batch_execute(WARM_UP).await?;
         consumer.until_read(SHARDS.into()).await?;
@@ -220,7 +267,10 @@ pub(super) async fn writers(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     };
     let mut rounds = Vec::new();
     for _ in 0..bench.rounds(60) {
-        rounds.push((write_beside(Reader::Baseline).await?, write_beside(Reader::Ours).await?));
+        rounds.push((
+            write_beside(Reader::Baseline(LIMIT)).await?,
+            write_beside(Reader::Ours).await?,
+        ));
     }
     let (mean, min, max) = slower(rounds.into_iter());
     let label = format!(

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use coordinator_node::{BoxError, Node, OwnedShard};
-use coordinator_postgres::{EventTable, SaveIn};
+use coordinator_postgres::{BatchConfig, EventTable, SaveIn};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, PgPool};
 
@@ -15,7 +15,8 @@ use crate::{print_line, shards};
 /// position, and saves the returned position.
 ///
 /// Settings: `by` (the function), `pool` (the application's database URL) and `drain`. With `table`,
-/// each call waits for rows in that table, and also gets the table's safe ID.
+/// each call waits for rows in that table, and also gets the table's safe ID. With `key` too, the
+/// library keeps the position, and each call only gets a batch's IDs.
 pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
     let url = command.text("pool").ok_or("`project` requires `pool=URL`")?;
     let by = command.text("by").ok_or("`project` requires `by=FUNCTION`")?;
@@ -25,6 +26,12 @@ pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
     if let Some(table) = command.text("table") {
         let postgres = node.postgres().ok_or("`table` requires Postgres")?;
         let events = postgres.event_table(table, "id");
+        if let Some(key) = command.text("key") {
+            let batch = BatchConfig::new().key(key).limit(8);
+            let step = format!("select {by}($1)");
+            let work = move |shard| consume_batches(shard, events, batch, pool, step);
+            return Ok(node.sharding(config).run(work).await?);
+        }
         let step = format!("select {by}($1, $2, $3)");
         let work = move |shard| consume(shard, events.clone(), pool.clone(), step.clone());
         node.run_shards(config, work).await?;
@@ -50,7 +57,27 @@ async fn project(shard: OwnedShard, pool: PgPool, step: String) -> Result<(), Bo
     Ok(())
 }
 
-/// Follows the recipe in `docs/tables.md`.
+async fn consume_batches(
+    shard: OwnedShard,
+    events: EventTable,
+    config: BatchConfig,
+    pool: PgPool,
+    step: String,
+) -> Result<(), BoxError> {
+    print_line(format_args!("projects {}", shard.id()));
+    let mut batches = shard.batches(&events, config)?;
+    while let Some(batch) = batches.next().await? {
+        let mut tx = pool.begin_with("begin isolation level repeatable read").await?;
+        let claimed = batch.claim_in(&mut tx).await?;
+        let apply = sqlx::query(AssertSqlSafe(step.clone())).persistent(false);
+        apply.bind(claimed.ids()).execute(&mut *tx).await?;
+        claimed.save_in(&mut tx).await?;
+        tx.commit().await?;
+    }
+    Ok(())
+}
+
+/// Follows the recipe that the manual of 0.1.5 taught.
 async fn consume(
     shard: OwnedShard,
     events: EventTable,

@@ -26,6 +26,11 @@ const SETUP: &str = "
         ), done as (insert into applied (account, version) select account, version from batch order by id)
         select case count(*) when 8 then max(id) else greatest(after, bound) end from batch
     $$;
+    create function listed(ids bigint[]) returns void language sql as $$
+        insert into applied (account, version)
+        select account, version from unnest(ids) with ordinality as one (id, place)
+            left join events using (id) order by place
+    $$;
     create function by_id(shard int, after bigint) returns bigint language sql as $$
         with batch as (select * from events where id > after and account % 4 = shard order by id),
         done as (insert into applied (account, version) select account, version from batch order by id)
@@ -43,6 +48,10 @@ const SETUP: &str = "
 const MISAPPLIED: &str = "select count(*) from (
     select version, row_number() over (partition by account order by place) from applied
 ) as one where version <> row_number";
+
+/// The library's consumer, and one that keeps its position itself.
+const BATCHES: &str = "table=events key=account by=listed";
+const RECIPE: &str = "table=events by=up_to_bound";
 
 const PAUSE: &str = "select pg_sleep(random() * 0.02)";
 
@@ -144,9 +153,12 @@ impl Workload {
         Ok(session)
     }
 
-    async fn consume_through_faults(&mut self, url: &str) -> Tested {
-        let command = format!("project k 4 table=events by=up_to_bound pool={url}");
-        let start = |name| start_member(name, url, &command);
+    /// The first member runs `first`, and the others run `later`.
+    async fn consume_through_faults(&mut self, url: &str, first: &str, later: &str) -> Tested {
+        let start = |name| {
+            let reader = if name == "a" { first } else { later };
+            start_member(name, url, &format!("project k 4 {reader} pool={url}"))
+        };
         let _unrelated = self.unrelated_transaction().await?;
         let mut a = start("a")?;
         a.until("projects").await?;
@@ -172,14 +184,27 @@ impl Workload {
     }
 }
 
-/// C3, C5.
+/// C3, C5, C6.
 #[tokio::test]
 async fn each_event_is_applied_once_and_in_order_through_faults() -> Tested {
     let Some(mut workload) = Workload::start().await? else {
         return Ok(());
     };
     let url = workload.server.url();
-    workload.consume_through_faults(&url).await
+    workload.consume_through_faults(&url, BATCHES, BATCHES).await
+}
+
+/// C3, C5, C6: both kinds of reader choose the same shards, and read each other's positions.
+#[tokio::test]
+async fn shards_can_move_between_a_hand_written_reader_and_batches() -> Tested {
+    for (first, later) in [(RECIPE, BATCHES), (BATCHES, RECIPE)] {
+        let Some(mut workload) = Workload::start().await? else {
+            return Ok(());
+        };
+        let url = workload.server.url();
+        workload.consume_through_faults(&url, first, later).await?;
+    }
+    Ok(())
 }
 
 /// C3, C5.
@@ -194,7 +219,7 @@ async fn each_event_is_applied_once_and_in_order_through_a_pooler() -> Tested {
     let Some(pooler) = PgBouncer::start(&url, Pooling::Transaction, &settings).await? else {
         return Ok(());
     };
-    workload.consume_through_faults(&pooler.url()).await
+    workload.consume_through_faults(&pooler.url(), BATCHES, BATCHES).await
 }
 
 /// Shows that the workload and its check can tell a correct reader from the obvious ones.

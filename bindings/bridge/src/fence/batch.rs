@@ -1,0 +1,93 @@
+//! Claims and saves a batch, by replaying the host's answers to the library's statements.
+
+use std::slice;
+
+use coordinator_node::postgres::{BatchError, BatchStatement};
+use futures_util::FutureExt as _;
+
+use super::postgres::{check_failure, with_placeholders};
+use super::{Statement, Step};
+use crate::error::{Error, Kind};
+use crate::leases::HeldLease;
+use crate::protocol::{Answer, Fence, Placeholders};
+use crate::table::{Handle, lock};
+
+/// Why a replay stopped early.
+enum Stop {
+    /// The host hasn't run this statement yet.
+    Unanswered(Box<BatchStatement>),
+    Failed(BatchError),
+}
+
+impl From<BatchError> for Stop {
+    fn from(error: BatchError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+pub(super) fn claim(held: &HeldLease, handle: Handle, request: &Fence) -> Result<Step, Error> {
+    let current = held.batches.get(handle)?;
+    let batch = lock(&current.batch).clone().ok_or_else(out_of_order)?;
+    let mut answers = request.answers.iter();
+    let replay = batch.claim_with(async |statement| answer(&mut answers, statement));
+    match replay.now_or_never().ok_or_else(out_of_order)? {
+        Ok(claimed) => {
+            let ids = claimed.ids().iter().map(i64::to_string).collect();
+            *lock(&current.claimed) = Some(claimed);
+            Ok(Step::Claimed { ids })
+        }
+        Err(stop) => stopped(held, request, stop),
+    }
+}
+
+pub(super) fn save(held: &HeldLease, handle: Handle, request: &Fence) -> Result<Step, Error> {
+    let current = held.batches.get(handle)?;
+    let claimed = lock(&current.claimed);
+    let claimed = claimed.as_ref().ok_or_else(out_of_order)?;
+    let replay =
+        claimed.save_with(async |statement| answer(&mut request.answers.iter(), statement));
+    match replay.now_or_never().ok_or_else(out_of_order)? {
+        Ok(()) => Ok(Step::Done { position: None }),
+        Err(stop) => stopped(held, request, stop),
+    }
+}
+
+fn answer(
+    answers: &mut slice::Iter<'_, Answer>,
+    statement: BatchStatement,
+) -> Result<Option<String>, Stop> {
+    match answers.next() {
+        Some(Answer::Value(value)) => Ok(value.clone()),
+        Some(Answer::Error { code, detail }) => {
+            let source = "the statement failed".into();
+            Err(statement.error(code.as_deref(), detail.as_deref(), source).into())
+        }
+        None => Err(Stop::Unanswered(Box::new(statement))),
+    }
+}
+
+fn stopped(held: &HeldLease, request: &Fence, stop: Stop) -> Result<Step, Error> {
+    match stop {
+        Stop::Unanswered(next) => {
+            Ok(Step::Run { statements: vec![statement(&next, request.placeholders)] })
+        }
+        Stop::Failed(BatchError::Fence(error)) => {
+            let code = match request.answers.last() {
+                Some(Answer::Error { code, .. }) => code.as_deref(),
+                Some(Answer::Value(_)) | None => None,
+            };
+            check_failure(held, &error, code)?;
+            Ok(Step::Rethrow)
+        }
+        Stop::Failed(error) => Err(error.into()),
+    }
+}
+
+fn statement(next: &BatchStatement, style: Placeholders) -> Statement {
+    let statement = with_placeholders(next.sql().to_owned(), next.parameters(), style);
+    Statement { is_query: next.is_query(), ..statement }
+}
+
+fn out_of_order() -> Error {
+    Error::new(Kind::Invalid, "take a batch before you claim it, and claim it before you save it")
+}

@@ -1,0 +1,99 @@
+// Consuming a table with `shard.batches`.
+import assert from 'node:assert/strict'
+
+import { test, until } from './support/harness.mjs'
+import { POSTGRES, postgresClient, usePostgres } from './support/stores.mjs'
+
+const START = 2n ** 60n + 1n
+
+/** Creates a table with three rows, and runs `work` once on the only shard. */
+async function consume(t, work, options) {
+  const { admin, schema } = await usePostgres(t)
+  const node = await t.connect(options)
+  const db = await postgresClient(t)
+  const table = `${schema}.events`
+  const id = `id bigint generated always as identity (start ${START}) primary key`
+  await admin.query(`create table ${table} (${id}, account text)`)
+  await admin.query(`insert into ${table} (account) values ('a'), (null), ('b')`)
+  await new Promise((resolve, reject) => {
+    const run = shard => work({ shard, db, table, node, admin }).then(resolve, reject)
+    node.shards('balances', { count: 1 }, run)
+  })
+}
+
+const next = async batches => (await batches.next()).value
+
+for (const [name, client] of [
+  ['a pg client', db => db],
+  ['a query function', db => sql => db.query(sql)],
+]) {
+  test(`a batch comes again until it commits, with ${name}`, POSTGRES, t =>
+    consume(t, async ({ shard, db, table }) => {
+      const batches = shard.batches(table, { key: 'account', limit: 2 })
+      const seen = []
+      for (const end of ['rollback', 'commit', 'commit']) {
+        const batch = await next(batches)
+        await db.query('begin isolation level repeatable read')
+        seen.push(await batch.claimIn(client(db), ids => ids.map(id => Number(id - START))))
+        await db.query(end)
+      }
+      assert.deepEqual(seen, [[0, 1], [0, 1], [2]])
+      assert.equal(await shard.load(), START + 2n)
+    }),
+  )
+}
+
+test('a handler that commits or fails applies nothing', POSTGRES, t =>
+  consume(t, async ({ shard, db, table }) => {
+    const batch = await next(shard.batches(table))
+    const apply = () => db.query(`delete from ${table}`)
+    await db.query('begin')
+    const commit = async () => {
+      await apply()
+      await assert.rejects(db.query('commit'), /cannot commit before/)
+    }
+    await assert.rejects(batch.claimIn(db, commit), /InvalidError.*don't commit or roll back/)
+    await db.query('begin')
+    const fail = () => apply().then(() => Promise.reject(new Error('a bug')))
+    await assert.rejects(batch.claimIn(db, fail), /a bug/)
+    await assert.rejects(db.query('commit'), /cannot commit before/)
+    await db.query('begin')
+    assert.equal(await batch.claimIn(db, ids => ids.length), 3)
+    await db.query('commit')
+  }),
+)
+
+test('mistakes are explained', POSTGRES, t =>
+  consume(t, async ({ shard, db, table }) => {
+    for (const [options, message] of [
+      [{ keys: 'account' }, /InvalidError.*unknown option `keys`/],
+      [{ limit: 0 }, /InvalidError.*`limit` must/],
+      [{ column: 'seq' }, /InvalidError.*does not exist/],
+    ]) {
+      await assert.rejects(next(shard.batches(table, options)), message)
+    }
+    const batch = await next(shard.batches(table))
+    await assert.rejects(batch.claimIn(db), /InvalidError.*work must be a function/)
+    await assert.rejects(batch.claimIn(db, assert.fail), /InvalidError.*begin a transaction/)
+  }),
+)
+
+test('lag is exported, and the loop ends when the work should drain', POSTGRES, t =>
+  consume(
+    t,
+    async ({ shard, db, table, node }) => {
+      const gauges = () => node.metrics().match(/(?<=^coordinator_table_).*/gm) ?? []
+      await shard.save(START)
+      for await (const batch of shard.batches(table)) {
+        await until(() => gauges().includes('ids_behind{keyspace="balances"} 2'))
+        assert.ok(gauges().includes('held_back_seconds{keyspace="balances"} 0'))
+        await db.query('begin')
+        await batch.claimIn(db, () => {})
+        await db.query('commit')
+        await until(() => gauges().includes('ids_behind{keyspace="balances"} 0'))
+        void node.close()
+      }
+    },
+    { metrics: true },
+  ),
+)

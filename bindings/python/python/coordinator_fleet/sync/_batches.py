@@ -1,0 +1,30 @@
+"""A shard's batches of a Postgres table, for blocking work."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from .._core.fence import Fencing
+
+
+class Batch:
+    """The next part of a table that a shard can read, from `Shard.batches`."""
+
+    def __init__(self, fence: Callable[[object, object], Fencing], handle: int) -> None:
+        self._fence = fence
+        self._handle = handle
+
+    @contextmanager
+    def claim_in(self, connection: object) -> Iterator[list[int]]:
+        """Fence a transaction, and provide the shard's next IDs in order. There may be none.
+
+        Leaving the block without an exception saves the position after all of these IDs, and the
+        transaction can't commit before that. If it rolls back, the next batch has the IDs again.
+        `connection` is the same as for `fence`. At repeatable read or serializable, this must be
+        the transaction's first query.
+        """
+        yield self._fence(connection, {"claim_batch": self._handle}).ids
+        self._fence(connection, {"save_batch": self._handle})

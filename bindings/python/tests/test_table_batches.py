@@ -1,0 +1,221 @@
+"""Consuming a table with `shard.batches`, through each driver."""
+
+import asyncio
+import logging.handlers
+import re
+from contextlib import closing, suppress
+from queue import Queue
+
+import asyncpg
+import psycopg
+import psycopg2
+import psycopg2.extras
+import pytest
+import sqlalchemy
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session
+
+from coordinator_fleet import Invalid, sync
+from support import DEADLINE, block_until, on, setting
+
+pytestmark = on("postgres")
+
+
+@pytest.fixture
+def events(postgres, unique):
+    """Return a function that creates a table with three rows, once the node's schema exists."""
+
+    def create(name="events", start=1):
+        table = f"{unique}.{name}"
+        column = f"id bigint generated always as identity (start {start}) primary key"
+        postgres.execute(f"create table {table} ({column}, account text)")
+        postgres.execute(f"insert into {table} (account) values ('a'), (null), ('b')")
+        return table
+
+    return create
+
+
+def sqlalchemy_url(driver):
+    return re.sub(r"^\w+", f"postgresql+{driver}", setting("POSTGRES_URL"))
+
+
+def run(node, work):
+    """Run `work` once on the only shard, and return its result."""
+    results = Queue()
+
+    @node.shards("balances", count=1)
+    def consume(shard):
+        try:
+            results.put(work(shard))
+        except BaseException as error:
+            results.put(error)
+
+    result = results.get(timeout=DEADLINE)
+    if isinstance(result, BaseException):
+        raise result
+    return result
+
+
+async def run_async(node, work):
+    result = asyncio.get_running_loop().create_future()
+
+    @node.shards("balances", count=1)
+    async def consume(shard):
+        try:
+            result.set_result(await work(shard))
+        except BaseException as error:
+            result.set_exception(error)
+
+    return await asyncio.wait_for(result, DEADLINE)
+
+
+def connect_psycopg():
+    connection = psycopg.connect(setting("POSTGRES_URL"))
+    connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
+    return connection
+
+
+def connect_psycopg2():
+    return psycopg2.connect(setting("POSTGRES_URL"), cursor_factory=psycopg2.extras.RealDictCursor)
+
+
+def connect_sqlalchemy():
+    engine = sqlalchemy.create_engine(sqlalchemy_url("psycopg"), poolclass=sqlalchemy.NullPool)
+    return Session(engine)
+
+
+@pytest.mark.parametrize("connect", [connect_psycopg, connect_psycopg2, connect_sqlalchemy])
+def test_a_batch_comes_again_until_it_commits(blocking, events, connect):
+    start = 2**60 + 1
+    table = events('"100% :of ?"', start)
+
+    def work(shard):
+        seen = []
+        batches = shard.batches(table, key="account", limit=2)
+        with closing(connect()) as db:
+            for end in (db.rollback, db.commit, db.commit):
+                with next(batches).claim_in(db) as ids:
+                    seen.append([id - start for id in ids])
+                end()
+        return seen, shard.load()
+
+    assert run(blocking, work) == ([[0, 1], [0, 1], [2]], start + 2)
+
+
+def test_a_handler_that_commits_or_fails_applies_nothing(blocking, postgres, events):
+    table = events()
+
+    def work(shard):
+        batches = shard.batches(table)
+        with psycopg.connect(setting("POSTGRES_URL")) as db:
+            with pytest.raises(Invalid, match="don't commit or roll back"):
+                with next(batches).claim_in(db):
+                    db.execute(f"delete from {table} where id = 1")
+                    with pytest.raises(psycopg.Error, match="cannot commit before"):
+                        db.commit()
+            db.rollback()
+            with suppress(KeyError), next(batches).claim_in(db):
+                db.execute(f"delete from {table} where id = 1")
+                raise KeyError
+            with pytest.raises(psycopg.Error, match="cannot commit before"):
+                db.commit()
+            with next(batches).claim_in(db) as ids:
+                return ids
+
+    assert run(blocking, work) == [1, 2, 3]
+
+
+def test_mistakes_are_explained(blocking, events):
+    table = events()
+
+    def work(shard):
+        for options, advice in [({"limit": 0}, "`limit` must"), ({"column": "seq"}, "not exist")]:
+            with pytest.raises(Invalid, match=advice):
+                next(shard.batches(table, **options))
+        first = shard.batches(table)
+        batch = next(first)
+        with psycopg.connect(setting("POSTGRES_URL"), autocommit=True) as db:
+            with pytest.raises(Invalid, match="requires a transaction"), batch.claim_in(db):
+                pass
+        with closing(connect_psycopg()) as db:
+            db.execute("select 1")
+            with pytest.raises(Invalid, match="before any other query"), batch.claim_in(db):
+                pass
+        next(shard.batches(table))
+        with pytest.raises(Invalid, match="another loop"):
+            next(first)
+
+    run(blocking, work)
+
+
+async def test_asyncio_drivers_take_turns_at_one_position(node, events):
+    table = events()
+
+    async def work(shard):
+        seen = []
+        batches = shard.batches(table, expression="length(account)", limit=1)
+        engine = create_async_engine(sqlalchemy_url("asyncpg"), poolclass=sqlalchemy.NullPool)
+        async with AsyncSession(engine) as db, db.begin():
+            async with (await anext(batches)).claim_in(db) as ids:
+                seen += ids
+        async with await psycopg.AsyncConnection.connect(setting("POSTGRES_URL")) as db:
+            async with (await anext(batches)).claim_in(db) as ids:
+                seen += ids
+        db = await asyncpg.connect(setting("POSTGRES_URL"))
+        async with db.transaction(isolation="serializable"):
+            async with (await anext(batches)).claim_in(db) as ids:
+                seen += ids
+        await db.close()
+        await batches.aclose()
+        return seen, await shard.load()
+
+    assert await run_async(node, work) == ([1, 2, 3], 3)
+
+
+def test_an_open_writer_shows_as_lag_until_it_commits(postgres_url, postgres, events):
+    warnings, handled = Queue(), Queue()
+    handler = logging.handlers.QueueHandler(warnings)
+    handler.addFilter(lambda record: "holding back" in record.getMessage())
+
+    def gauge(name):
+        found = re.search(rf'^coordinator_table_{name}{{keyspace="a"}} (.+)$', node.metrics(), re.M)
+        return found and float(found[1])
+
+    with sync.Node(postgres_url, metrics=True) as node, closing(connect_psycopg()) as writer:
+        table = events()
+
+        @node.shards("a", count=1)
+        def consume(shard):
+            with psycopg.connect(setting("POSTGRES_URL"), autocommit=True) as db:
+                for batch in shard.batches(table, limit=2000):
+                    with db.transaction(), batch.claim_in(db) as ids:
+                        handled.put(len(ids))
+            handled.put("drained")
+
+        assert handled.get(timeout=DEADLINE) == 3
+        logging.getLogger("coordinator_fleet").addHandler(handler)
+        try:
+            writer.execute(f"insert into {table} default values")
+            postgres.execute(f"insert into {table} (account) select generate_series(1, 1000)")
+            for _ in range(2):
+                warning = warnings.get(timeout=DEADLINE).getMessage()
+                assert f"server process {writer.info.backend_pid} " in warning
+        finally:
+            logging.getLogger("coordinator_fleet").removeHandler(handler)
+        block_until(lambda: gauge("ids_behind") == 1001 and gauge("held_back_seconds") >= 10)
+        writer.commit()
+        assert handled.get(timeout=DEADLINE) == 1001
+        block_until(lambda: gauge("ids_behind") == gauge("held_back_seconds") == 0)
+    assert handled.get(timeout=DEADLINE) == "drained"
+
+
+def test_a_failing_shard_shows_as_lag(postgres_url, events):
+    with sync.Node(postgres_url, metrics=True) as node:
+        table = events()
+
+        @node.shards("a", count=1)
+        def consume(shard):
+            for _ in shard.batches(table):
+                raise RuntimeError("a poison event")
+
+        block_until(lambda: 'coordinator_table_ids_behind{keyspace="a"} 3' in node.metrics())

@@ -1,0 +1,121 @@
+//! Consumes a Postgres table in batches.
+
+use std::sync::{Arc, Weak};
+
+use coordinator_core::{Keyspace, Lease, LeaseGuard, Lost, ShardGuard, ShardId};
+use coordinator_postgres::__private::ShardReader;
+use coordinator_postgres::{Batch, BatchConfig, BatchError, EventTable};
+
+use super::OwnedShard;
+use super::checkpoint::watch_fence;
+use super::keyspace::ShardLease;
+use crate::lease::LeaseView;
+
+/// A shard's batches of a Postgres table, from [`OwnedShard::batches`].
+#[derive(Debug)]
+pub struct Batches {
+    reader: Arc<ShardReader>,
+    view: LeaseView,
+}
+
+impl OwnedShard {
+    /// Consumes this shard's rows of a Postgres table, in ID order. Requires the `postgres` feature.
+    ///
+    /// `config` is the name of the key column that divides the rows among the shards, or a
+    /// [`BatchConfig`]. The shard's position is saved in your transaction, so your writes to the
+    /// same database happen exactly once for each row. Don't use the checkpoint for anything else.
+    ///
+    /// `docs/tables.md` in the repository has a complete program, and the table's requirements.
+    ///
+    /// # Errors
+    /// Returns [`BatchError::Rejected`] if a setting is invalid, or if this shard already consumes
+    /// another table.
+    ///
+    /// # Example
+    /// ```
+    /// use coordinator_node::postgres::EventTable;
+    /// use coordinator_node::{OwnedShard, WorkResult};
+    ///
+    /// async fn consume(shard: OwnedShard, events: EventTable, mut db: tokio_postgres::Client) -> WorkResult {
+    ///     let mut batches = shard.batches(&events, "account")?;
+    ///     while let Some(batch) = batches.next().await? {
+    ///         let mut tx = db.transaction().await?;
+    ///         let claimed = batch.claim_in(&mut tx).await?;
+    ///         for id in claimed.ids() {
+    ///             let event = tx.query_one("select account from events where id = $1", &[id]).await?;
+    ///             let count = "update accounts set events = events + 1 where id = $1";
+    ///             tx.execute(count, &[&event.get::<_, i32>(0)]).await?;
+    ///         }
+    ///         claimed.save_in(&mut tx).await?;
+    ///         tx.commit().await?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn batches(
+        &self,
+        table: &EventTable,
+        config: impl Into<BatchConfig>,
+    ) -> Result<Batches, BatchError> {
+        self.open_batches(table, config.into())
+    }
+
+    fn open_batches(&self, table: &EventTable, config: BatchConfig) -> Result<Batches, BatchError> {
+        let served = &self.lease.served;
+        let guard = Box::new(ShardView {
+            view: self.view(),
+            lease: Arc::downgrade(&self.lease),
+            keyspace: served.keyspace.clone(),
+            shard: self.id(),
+        });
+        let lease = self.lease.state.lease_info();
+        let group = &served.context.group;
+        let reader = Arc::new(ShardReader::new(table, config, guard, lease, group, self.count())?);
+        let owner = Arc::downgrade(&self.lease);
+        served.table_readers.insert(self.lease.id(), owner, reader.clone())?;
+        Ok(Batches { reader, view: self.view() })
+    }
+}
+
+impl Batches {
+    /// Waits for the next batch, or returns `None` if the work is asked to drain or the lease is
+    /// lost. End the previous batch's transaction first. Cancel safe.
+    ///
+    /// The wait lasts for as long as a writer may still commit a lower ID, or the database is
+    /// unreachable. If that takes several seconds, a warning names the cause.
+    ///
+    /// # Errors
+    /// Returns [`BatchError::Rejected`] if rows could be skipped, for example because the sequence
+    /// was reset. The message says what to change.
+    pub async fn next(&mut self) -> Result<Option<Batch>, BatchError> {
+        self.view.until_drain(self.reader.next()).await.transpose()
+    }
+}
+
+/// Checks the shard's lease for a batch, without delaying a handoff as a guard would.
+struct ShardView {
+    view: LeaseView,
+    lease: Weak<ShardLease>,
+    keyspace: Keyspace,
+    shard: ShardId,
+}
+
+impl LeaseGuard for ShardView {
+    fn lease(&self) -> Result<&Lease, Lost> {
+        self.view.lease()
+    }
+
+    fn __watch_fence(&self) -> Option<Box<dyn Send>> {
+        Some(Box::new(watch_fence(&*self.lease.upgrade()?)))
+    }
+}
+
+impl ShardGuard for ShardView {
+    fn keyspace(&self) -> &Keyspace {
+        &self.keyspace
+    }
+
+    fn shard(&self) -> ShardId {
+        self.shard
+    }
+}

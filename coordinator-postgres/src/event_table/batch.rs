@@ -1,0 +1,242 @@
+//! Claims and saves a batch in the application's transaction (C6, C8).
+
+use std::fmt;
+use std::num::NonZeroU16;
+use std::sync::Arc;
+
+use coordinator_backend_kit::Mutex;
+use coordinator_core::ShardGuard;
+use tokio::time::Instant;
+
+use super::statement::{BatchStatement, quoted_name};
+use super::{BatchConfig, BatchError};
+use crate::fence::FenceStatement;
+use crate::transaction::PgTx;
+
+/// The next part of a table that a shard can read. Get it from `OwnedShard::batches`, and then
+/// claim it in a transaction of its own.
+///
+/// If that transaction doesn't commit, the next batch has the same IDs. You can also claim this
+/// batch again.
+#[derive(Debug, Clone)]
+#[must_use = "the shard only advances if you claim the batch"]
+pub struct Batch {
+    consumer: Arc<Consumer>,
+    bound: Bound,
+}
+
+/// The IDs that a transaction has claimed. Handle all of them, and then call [`Self::save_in`].
+/// Until you do, the transaction can't commit.
+#[derive(Debug)]
+#[must_use = "the transaction can't commit until you call `save_in`"]
+pub struct ClaimedBatch {
+    consumer: Arc<Consumer>,
+    ids: Vec<i64>,
+    /// The shard's position after these IDs.
+    position: i64,
+    claimed_at: Instant,
+}
+
+/// What the batches of one loop have in common.
+pub(super) struct Consumer {
+    pub(super) table: String,
+    pub(super) column: String,
+    pub(super) config: BatchConfig,
+    pub(super) guard: Box<dyn ShardGuard>,
+    pub(super) count: NonZeroU16,
+    /// The position that the last batch saved, in a transaction that may have rolled back.
+    pub(super) saved: Mutex<Option<i64>>,
+}
+
+/// An ID up to which the table's rows are final, and the poll's evidence for it.
+#[derive(Debug, Clone)]
+pub(super) struct Bound {
+    pub(super) id: i64,
+    pub(super) generation: String,
+    /// The names of the table's schema and of the table.
+    pub(super) names: Vec<String>,
+}
+
+impl Batch {
+    pub(super) fn new(consumer: Arc<Consumer>, bound: Bound) -> Self {
+        Self { consumer, bound }
+    }
+
+    /// Fences the transaction, and selects the shard's next IDs. There may be none, if the new rows
+    /// belong to other shards.
+    ///
+    /// At repeatable read or serializable, this must be the transaction's first query.
+    ///
+    /// # Errors
+    /// Roll back the transaction after any [`BatchError`].
+    ///
+    /// # Cancel safety
+    /// If you drop the future, roll back the transaction.
+    pub async fn claim_in(&self, tx: &mut impl PgTx) -> Result<ClaimedBatch, BatchError> {
+        let _watch = self.consumer.guard.__watch_fence();
+        let mut step = self.first_step()?;
+        loop {
+            match step {
+                Step::Run(stage, statement) => {
+                    step = self.step_after(stage, statement.run_in(tx).await?.as_deref())?;
+                }
+                Step::Claimed(claimed) => return Ok(claimed),
+            }
+        }
+    }
+
+    /// Like [`Self::claim_in`], for a driver that [`PgTx`] doesn't support. `run` executes each
+    /// statement in your transaction, and returns its value if it is a
+    /// [query](BatchStatement::is_query).
+    pub async fn claim_with<E: From<BatchError>>(
+        &self,
+        mut run: impl AsyncFnMut(BatchStatement) -> Result<Option<String>, E>,
+    ) -> Result<ClaimedBatch, E> {
+        let mut step = self.first_step()?;
+        loop {
+            match step {
+                Step::Run(stage, statement) => {
+                    step = self.step_after(stage, run(statement).await?.as_deref())?;
+                }
+                Step::Claimed(claimed) => return Ok(claimed),
+            }
+        }
+    }
+
+    /// Locks the table, so that nothing rewrites it or moves its rows after the snapshot is taken.
+    /// Only `claim_batch` takes a snapshot.
+    fn first_step(&self) -> Result<Step, BatchError> {
+        let lock = format!("lock table {} in access share mode", quoted_name(&self.bound.names));
+        Ok(Step::Run(Stage::Lock, self.command(lock)?))
+    }
+
+    fn step_after(&self, stage: Stage, value: Option<&str>) -> Result<Step, BatchError> {
+        let no_value = || {
+            let problem = "a query returned no value; run each statement, and return its result";
+            BatchError::rejected(&self.consumer.table, problem)
+        };
+        Ok(match (stage, value) {
+            (Stage::Lock, _) => {
+                let show = self.command("show transaction_isolation".to_owned())?;
+                Step::Run(Stage::Isolation, show.into_query())
+            }
+            (Stage::Isolation, Some("read committed" | "read uncommitted"))
+            | (Stage::Snapshot, _) => Step::Run(Stage::Claim, self.claim()?),
+            // This has no effect, but fails if the transaction already has a snapshot.
+            (Stage::Isolation, Some(_)) => {
+                Step::Run(Stage::Snapshot, self.command("set transaction not deferrable".into())?)
+            }
+            (Stage::Claim, Some(value)) => Step::Claimed(self.parse(value).ok_or_else(no_value)?),
+            (Stage::Isolation | Stage::Claim, None) => return Err(no_value()),
+        })
+    }
+
+    fn command(&self, sql: String) -> Result<BatchStatement, BatchError> {
+        BatchStatement::command(&self.consumer.table, self.consumer.guard.lease()?, sql)
+    }
+
+    fn claim(&self) -> Result<BatchStatement, BatchError> {
+        let Consumer { table, column, config, guard, count, .. } = &*self.consumer;
+        let arguments = [
+            (
+                "regclass",
+                self.bound.names.iter().map(|it| quoted(it)).collect::<Vec<_>>().join("."),
+            ),
+            ("text", column.clone()),
+            ("text", self.bound.generation.clone()),
+            ("bigint", self.bound.id.to_string()),
+            ("integer", guard.shard().get().to_string()),
+            ("integer", count.to_string()),
+            ("text", config.key.clone().unwrap_or_default()),
+            ("text", config.expression.clone().unwrap_or_default()),
+            ("integer", config.limit.to_string()),
+            ("integer", config.idle_timeout.as_millis().to_string()),
+        ];
+        let call = FenceStatement::with_arguments(guard.lease()?, "claim_batch", arguments)?;
+        Ok(BatchStatement::call(table, call))
+    }
+
+    /// Parses the result of `claim_batch`.
+    fn parse(&self, value: &str) -> Option<ClaimedBatch> {
+        let (position, ids) = value.split_once(':')?;
+        Some(ClaimedBatch {
+            consumer: self.consumer.clone(),
+            ids: ids.split_terminator(',').map(str::parse).collect::<Result<_, _>>().ok()?,
+            position: position.parse().ok()?,
+            claimed_at: Instant::now(),
+        })
+    }
+}
+
+/// Quotes an identifier for a parameter.
+fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+enum Step {
+    Run(Stage, BatchStatement),
+    Claimed(ClaimedBatch),
+}
+
+/// The statements of a claim, in order.
+#[derive(Clone, Copy)]
+enum Stage {
+    Lock,
+    Isolation,
+    Snapshot,
+    Claim,
+}
+
+impl ClaimedBatch {
+    /// Returns the shard's next IDs, in ascending order. Look up each one in the same transaction,
+    /// and treat a missing row as an error.
+    pub fn ids(&self) -> &[i64] {
+        &self.ids
+    }
+
+    /// Moves the shard's position past these IDs. That takes effect when you commit.
+    ///
+    /// # Errors
+    /// Fails if `tx` isn't the transaction that claimed the batch, or the shard has a new owner.
+    /// Roll back after any error.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, roll back the transaction.
+    pub async fn save_in(self, tx: &mut impl PgTx) -> Result<(), BatchError> {
+        self.save()?.run_in(tx).await?;
+        self.record_save();
+        Ok(())
+    }
+
+    /// Like [`Self::save_in`], for a batch from [`Batch::claim_with`].
+    pub async fn save_with<E: From<BatchError>>(
+        &self,
+        run: impl AsyncFnOnce(BatchStatement) -> Result<Option<String>, E>,
+    ) -> Result<(), E> {
+        run(self.save()?).await?;
+        self.record_save();
+        Ok(())
+    }
+
+    fn save(&self) -> Result<BatchStatement, BatchError> {
+        let Consumer { table, config, guard, .. } = &*self.consumer;
+        let arguments = [("bigint", self.position.to_string())];
+        let call = FenceStatement::with_arguments(guard.lease()?, "save_batch", arguments)?;
+        let may_have_timed_out = self.claimed_at.elapsed() >= config.idle_timeout;
+        Ok(BatchStatement::call(table, call).after_long_pause(may_have_timed_out))
+    }
+
+    fn record_save(&self) {
+        *self.consumer.saved.lock() = Some(self.position);
+    }
+}
+
+impl fmt::Debug for Consumer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Consumer")
+            .field("table", &self.table)
+            .field("keyspace", self.guard.keyspace())
+            .field("shard", &self.guard.shard())
+            .finish_non_exhaustive()
+    }
+}
