@@ -172,7 +172,7 @@ async def test_asyncio_drivers_take_turns_at_one_position(node, events):
     assert await run_async(node, work) == ([1, 2, 3], 3)
 
 
-def test_an_open_writer_shows_as_lag_until_it_commits(postgres_url, postgres, events):
+def test_an_open_writer_shows_as_lag_until_it_commits(url, postgres, events):
     warnings, handled = Queue(), Queue()
     handler = logging.handlers.QueueHandler(warnings)
     handler.addFilter(lambda record: "holding back" in record.getMessage())
@@ -181,7 +181,7 @@ def test_an_open_writer_shows_as_lag_until_it_commits(postgres_url, postgres, ev
         found = re.search(rf'^coordinator_table_{name}{{keyspace="a"}} (.+)$', node.metrics(), re.M)
         return found and float(found[1])
 
-    with sync.Node(postgres_url, metrics=True) as node, closing(connect_psycopg()) as writer:
+    with sync.Node(url, group="test", metrics=True) as node, closing(connect_psycopg()) as writer:
         table = events()
 
         @node.shards("a", count=1)
@@ -209,8 +209,8 @@ def test_an_open_writer_shows_as_lag_until_it_commits(postgres_url, postgres, ev
     assert handled.get(timeout=DEADLINE) == "drained"
 
 
-def test_a_failing_shard_shows_as_lag(postgres_url, events):
-    with sync.Node(postgres_url, metrics=True) as node:
+def test_a_failing_shard_shows_as_lag(url, events):
+    with sync.Node(url, group="test", metrics=True) as node:
         table = events()
 
         @node.shards("a", count=1)

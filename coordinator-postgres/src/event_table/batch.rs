@@ -88,6 +88,24 @@ impl Batch {
     /// Like [`Self::claim_in`], for a driver that [`PgTx`] doesn't support. `run` executes each
     /// statement in your transaction, and returns its value if it is a
     /// [query](BatchStatement::is_query).
+    ///
+    /// # Examples
+    /// ```
+    /// use coordinator_node::postgres::{Batch, BatchStatement};
+    ///
+    /// async fn print_ids(batch: Batch, db: &tokio_postgres::Client) -> anyhow::Result<()> {
+    ///     let run = async |statement: BatchStatement| {
+    ///         let parameters: Vec<_> = statement.parameters().iter().map(|it| it as _).collect();
+    ///         let row = db.query_opt(statement.sql(), &parameters).await?;
+    ///         anyhow::Ok(row.map(|row| row.get(0)))
+    ///     };
+    ///     db.batch_execute("begin").await?;
+    ///     let claimed = batch.claim_with(run).await?;
+    ///     println!("{:?}", claimed.ids());
+    ///     claimed.save_with(run).await?;
+    ///     Ok(db.batch_execute("commit").await?)
+    /// }
+    /// ```
     pub async fn claim_with<E: From<BatchError>>(
         &self,
         mut run: impl AsyncFnMut(BatchStatement) -> Result<Option<String>, E>,

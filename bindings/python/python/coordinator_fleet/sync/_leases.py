@@ -21,8 +21,8 @@ from .._core.lease import (
 from .._core.protocol import Duration
 from .._core.streams import T, consumer, tie
 from .._core.values import Gap, Message
-from ._stream import Reopening, Stream
 from ._batches import Batch
+from ._stream import Reopening, Stream
 
 if TYPE_CHECKING:
     from .._core.fence import Fencing

@@ -1,0 +1,133 @@
+"""Runs the fragments in the guide to consuming a table."""
+
+import os
+import re
+import textwrap
+from urllib.parse import urlsplit
+
+import psycopg
+import pytest
+
+from support import ROOT, block_until, setting
+
+GUIDE = (ROOT / "../../docs/tables.md").read_text()
+
+DJANGO = """
+import os, django, psycopg
+from django.conf import settings
+from coordinator_fleet.sync import Node
+
+class Router:
+    def db_for_read(self, model, **hints):
+        return "replica"
+
+url = os.environ["DATABASE_URL"]
+options = psycopg.conninfo.conninfo_to_dict(url)
+primary = {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname")}
+replica = {**primary, "OPTIONS": {**options, "options": "-c search_path=replica"}}
+databases = {"default": {**primary, "OPTIONS": options}, "replica": replica}
+settings.configure(DATABASES=databases, DATABASE_ROUTERS=[Router()])
+django.setup()
+from django.db import models
+
+class Event(models.Model):
+    account_id = models.IntegerField()
+    cents = models.BigIntegerField()
+    class Meta:
+        app_label, db_table = "bank", "events"
+
+def apply(event):
+    with connection.cursor() as cursor:
+        cursor.execute("update balances set cents = cents + %s", [event.cents])
+
+node = Node(url, group="bank")
+FRAGMENT
+node.serve()
+"""
+
+SQLALCHEMY = """
+import asyncio, os
+from sqlalchemy import text
+from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
+from coordinator_fleet import connect
+
+class Base(DeclarativeBase):
+    pass
+
+class Event(Base):
+    __tablename__ = "events"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    cents: Mapped[int]
+
+async def apply(session, event):
+    await session.execute(text("update balances set cents = cents + :n"), {"n": event.cents})
+
+async def main():
+    url = os.environ["DATABASE_URL"]
+    Session = async_sessionmaker(create_async_engine(url.replace(":", "+psycopg:", 1)))
+    async with connect(url, group="bank") as node:
+        FRAGMENT
+        await asyncio.Event().wait()
+
+asyncio.run(main())
+"""
+
+
+def block(language, text):
+    return next(it for it in re.findall(rf"```{language}\n(.*?)```", GUIDE, re.S) if text in it)
+
+
+def insert(program, fragment):
+    def indented(found):
+        return textwrap.indent(fragment, found[1])
+
+    return re.sub(r"^( *)FRAGMENT", indented, program, flags=re.M)
+
+
+@pytest.fixture
+def bank(postgres, unique, python):
+    """Return a connection to the guide's tables, and a function that starts a program on them."""
+    postgres.execute(f"create database {unique}")
+    url = urlsplit(setting("POSTGRES_URL"))._replace(scheme="postgresql", path=unique).geturl()
+    with psycopg.connect(url, autocommit=True) as db:
+        db.execute(block("sql", "create table balances"))
+        yield db, lambda program: python("-c", program, env={**os.environ, "DATABASE_URL": url})
+    postgres.execute(f"drop database {unique} with (force)")
+
+
+def until_balance(db, cents):
+    block_until(lambda: db.execute("select cents from balances").fetchone() == (cents,))
+
+
+def test_django_reads_from_the_primary_or_fails(bank):
+    db, start = bank
+    db.execute("alter table events rename account to account_id")
+    db.execute("create schema replica; create table replica.events (like events)")
+    fragment = block("python", "transaction.atomic()")
+    routed = start(insert(DJANGO, fragment.replace(".using(connection.alias)", "")))
+    block_until(lambda: "KeyError: 1" in routed.output)
+    start(insert(DJANGO, fragment))
+    routed.close()
+    until_balance(db, 70)
+
+
+def test_sqlalchemy_applies_each_event(bank):
+    db, start = bank
+    start(insert(SQLALCHEMY, block("python", "Session.begin()")))
+    until_balance(db, 70)
+
+
+def test_a_poison_event_is_skipped_again_in_a_replay(bank):
+    db, start = bank
+    db.execute(block("sql", "create table failed_events"))
+    db.execute("insert into events (account, cents) values (1, -500), (1, 7)")
+    program = re.sub(r"for batch.*cents\"\)", "FRAGMENT", block("python", "serve()"), flags=re.S)
+    start(insert(program, block("python", "failed_events")))
+    until_balance(db, 77)
+    db.execute("update balances set cents = 0")
+    db.execute("update coordinator.checkpoint set position = '0'")
+    until_balance(db, 77)
+    assert db.execute("select id from failed_events").fetchall() == [(3,)]
+    lag = block("sql", "ids_behind")
+    block_until(lambda: [row[1] for row in db.execute(lag)] == [0] * 8)
