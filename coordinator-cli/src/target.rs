@@ -1,6 +1,7 @@
 //! Selects and connects to the store and group.
 
 use std::env;
+use std::fmt;
 use std::fs::DirBuilder;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -159,10 +160,7 @@ impl Target {
         let path = config.path();
         let is_missing = path.try_exists().is_ok_and(|exists| !exists);
         if matches!(access, Access::Restore | Access::Administer) && is_unused(path) {
-            bail!(
-                "`{}` has not been used as a store; check the URL, or run `coordinator migrate`",
-                path.display()
-            );
+            bail!(NotSetUp(format!("`{}` has not been used as a store", path.display())));
         }
 
         // Creating the file would lock in its owner and `max_ttl` before the application can set
@@ -242,6 +240,29 @@ fn duration_or_empty(text: &str) -> Result<Duration, &'static str> {
     values::duration(if text.is_empty() { "0" } else { text })
 }
 
+/// Says what a store lacks that has never been used.
+#[derive(Debug)]
+struct NotSetUp(String);
+
+impl fmt::Display for NotSetUp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; check the URL, or run `coordinator migrate`", self.0)
+    }
+}
+
+/// Returns whether a connection failed because it wasn't allowed to set up the store.
+pub(crate) fn is_not_set_up(error: &anyhow::Error) -> bool {
+    #[cfg(feature = "kubernetes")]
+    if let Some(kubernetes::ConnectError::NotInitialized { .. }) = error.downcast_ref() {
+        return true;
+    }
+    #[cfg(feature = "mysql")]
+    if let Some(mysql::ConnectError::NotInitialized { .. }) = error.downcast_ref() {
+        return true;
+    }
+    error.is::<NotSetUp>()
+}
+
 fn is_transient(error: &anyhow::Error) -> bool {
     #[cfg(feature = "kubernetes")]
     if let Some(error) = error.downcast_ref::<kubernetes::ConnectError>() {
@@ -291,7 +312,7 @@ async fn connect_to_postgres(url: &str, access: Access, writes: Writes) -> anyho
     };
     match PostgresBackend::connect(config).await {
         Err(postgres::ConnectError::NotMigrated { schema, found: 0, .. }) => {
-            bail!("schema `{schema}` does not exist; check the URL, or run `coordinator migrate`")
+            bail!(NotSetUp(format!("schema `{schema}` does not exist")))
         }
         Err(postgres::ConnectError::NotMigrated { schema, .. }) => {
             bail!("schema `{schema}` is out of date; run `coordinator migrate` as its owner")

@@ -43,7 +43,7 @@ pub use self::error::StateError;
 pub use self::file::ExportFile;
 use self::moving::Move;
 use self::report::Observer;
-pub use self::report::{MovePlan, Outcome, Progress, Step, Summary, Warning};
+pub use self::report::{ImportPlan, MovePlan, Outcome, Progress, Step, Summary, Warning};
 use self::store::Store;
 use crate::node::operator::Operator;
 use crate::runtime::context::Context;
@@ -90,7 +90,10 @@ impl GroupState {
     ///
     /// The group must still have no members or lease holders, and the call first waits for the end of
     /// the target's quarantine. Checkpoints, pauses and operator controls become those of the copy,
-    /// but no schedule's last due time moves backward. Repeating a finished call overwrites again.
+    /// but no schedule's last due time moves backward, and one that the copy lacks keeps its pause.
+    ///
+    /// Repeating a finished import overwrites again. Repeating a finished move does nothing, unless
+    /// you [force](Self::force) it.
     pub fn replace(mut self, is_replacing: bool) -> Self {
         self.is_replacing = is_replacing;
         self
@@ -98,6 +101,9 @@ impl GroupState {
 
     /// Sets whether to go ahead in the cases that would return [`StateError::NeedsForce`]. This never
     /// overrides the checks for running processes or existing data.
+    ///
+    /// Together with [`replace`](Self::replace), it also makes a finished move copy the old data again,
+    /// which discards the group's progress on the target.
     pub fn force(mut self, is_forced: bool) -> Self {
         self.is_forced = is_forced;
         self
@@ -131,6 +137,23 @@ impl GroupState {
                 replace::import_file(&store, file, self.is_forced).await
             } else {
                 import::import_file(&store, file).await
+            }
+        })
+    }
+
+    /// Checks that `file` could be imported, and returns what that would overwrite. This only reads
+    /// from the store, so the fleet can keep running.
+    pub async fn plan_import(&self, file: &mut ExportFile) -> Result<ImportPlan> {
+        self.check_import(file).await
+    }
+
+    fn check_import<'f>(&'f self, file: &'f mut ExportFile) -> Precompiled<'f, Result<ImportPlan>> {
+        Precompiled::new(async move {
+            let store = self.store()?;
+            if self.is_replacing {
+                replace::plan(&store, file, self.is_forced).await
+            } else {
+                import::plan(&store, file).await
             }
         })
     }

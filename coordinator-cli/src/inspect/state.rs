@@ -1,5 +1,6 @@
 //! `export`, `import`, `move` and `unmark`.
 
+mod dry_run;
 mod files;
 mod messages;
 mod progress;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use coordinator_core::{Guarantee, without_passwords};
-use coordinator_node::export::{MovePlan, Outcome, StateError, Summary};
+use coordinator_node::export::{Outcome, StateError, Summary};
 use coordinator_node::{Node, Operator};
 use serde_json::json;
 
@@ -25,6 +26,9 @@ use crate::target::{Access, Target, Writes};
 
 /// How long another command waits to find out whether its group has moved.
 const MARK_TIMEOUT: Duration = Duration::from_secs(2);
+const RESTORE_AGAIN: &str = "to restore the file again, pass --replace";
+const COPY_AGAIN: &str = "--replace --force copies the old data again, which discards the group's \
+                          progress on the new store";
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -32,7 +36,8 @@ pub(crate) enum Command {
     ///
     /// This copies the group's keyspaces, item sets, checkpoints, schedules, history and operator
     /// controls, and verifies the copy. It then marks the group as moved, so that processes with the
-    /// old URL refuse to work. If it is interrupted, run it again.
+    /// old URL refuse to work. If it is interrupted, run it again. Repeating a finished move does
+    /// nothing.
     ///
     /// Leases, members, bus messages and other groups aren't moved.
     #[command(after_help = "Examples:
@@ -63,6 +68,7 @@ pub(crate) enum Command {
     /// If the import is interrupted, processes refuse to work in the group until you run it again.
     #[command(after_help = "Examples:
   coordinator import --group billing billing.jsonl
+  coordinator import --group billing --replace --dry-run billing.jsonl
   coordinator import --group billing --replace billing.jsonl
   zcat billing.jsonl.gz | coordinator import --group billing -")]
     Import(Import),
@@ -91,6 +97,9 @@ pub(crate) struct Move {
     #[arg(long)]
     replace: bool,
     /// Move the group even if it is empty, or if some checkpoints can't be exported
+    ///
+    /// With --replace, this also repeats a finished move, which discards the group's progress on
+    /// the new store.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -98,9 +107,14 @@ pub(crate) struct Move {
 }
 
 #[derive(clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Import {
     /// A file from `coordinator export`, or - for standard input
     file: PathBuf,
+    /// Only show the file's group and date, and what would be overwritten; the fleet can keep
+    /// running
+    #[arg(long)]
+    dry_run: bool,
     /// Import into --group even though the file is from a group with another name
     #[arg(long)]
     rename: bool,
@@ -149,8 +163,7 @@ impl Move {
             let plan = state.plan_move(&target).await;
             drop(bar);
             let plan = plan.map_err(|error| explain("move the group", error))?;
-            let verdict = format!("group `{group}` can be moved to {url}");
-            return report_plan(self.output, &plan, &verdict);
+            return dry_run::report_move(self.output, &plan, &url);
         }
         let outcome = state.move_to(&target, &self.url).await;
         drop(bar);
@@ -160,6 +173,9 @@ impl Move {
             "start the fleet with the new URL; once every group has moved, revoke access to the old \
              store, because versions before 0.1.4 can still use it",
         );
+        if outcome == Outcome::AlreadyDone {
+            note(COPY_AGAIN);
+        }
         Ok(())
     }
 }
@@ -168,6 +184,9 @@ impl Import {
     async fn run(self, store: &Target) -> Result<()> {
         let mut file = files::read(&self.file)
             .with_context(|| format!("cannot import `{}`", self.file.display()))?;
+        if self.dry_run && !self.output.json {
+            print(&dry_run::describe(&file))?;
+        }
         let group = &store.group;
         let exported = &file.summary().group;
         ensure!(
@@ -175,6 +194,9 @@ impl Import {
             "the file is from group `{exported}`; pass `--group {exported}`, or --rename to import \
              it as `{group}`"
         );
+        if self.dry_run {
+            return dry_run::import(&self, store, &mut file).await;
+        }
 
         let operator = connect(store, Access::Own, Writes::Allowed).await?;
         warn_about_durability(&operator);
@@ -190,7 +212,7 @@ impl Import {
         )?;
 
         let Outcome::Copied(summary) = outcome else {
-            note("to restore the file again, pass --replace");
+            note(RESTORE_AGAIN);
             return Ok(());
         };
         if summary.is_backup && summary.checkpoints > 0 {
@@ -354,34 +376,6 @@ fn report(output: Output, outcome: &Outcome, result: &str, done: &str) -> Result
         return print_json(&json!({ "result": result, "contents": summary }));
     }
     print(&text)
-}
-
-fn report_plan(output: Output, plan: &MovePlan, verdict: &str) -> Result<()> {
-    warn_about_omissions(&plan.summary);
-    let downtime = whole_seconds(plan.downtime);
-    let quarantine = plan.quarantine.map(whole_seconds);
-    if output.json {
-        return print_json(&json!({
-            "result": "movable",
-            "contents": plan.summary,
-            "downtime_seconds": downtime,
-            "quarantine_seconds": quarantine,
-        }));
-    }
-    print(&with_contents(verdict, &plan.summary))?;
-    print(&format!(
-        "expect at least {downtime}s of downtime, because the move waits so that fencing tokens \
-         keep rising"
-    ))?;
-    if let Some(left) = quarantine {
-        print(&format!("the move also waits for the target's quarantine, which has {left}s left"))?;
-    }
-    Ok(())
-}
-
-/// Rounds to the nearest second.
-fn whole_seconds(duration: Duration) -> u64 {
-    (duration + Duration::from_millis(500)).as_secs()
 }
 
 fn with_contents(text: &str, summary: &Summary) -> String {

@@ -107,6 +107,92 @@ fn a_second_move_after_a_rollback_needs_replace() {
     lab.expect(&export, 0, r#""position":"9""#);
 }
 
+/// Z4.
+#[test]
+fn repeating_a_finished_move_with_replace_keeps_the_live_data() {
+    let lab = Lab::new();
+    let new = format!("--backend {NEW_URL}");
+    let again = format!("{OLD} move --replace {NEW_URL}");
+    lab.expect(&format!("{OLD} {SEED}"), 0, "seeded");
+    lab.expect(&again, 0, "moved group");
+    lab.expect(&format!("{new} checkpoint reset orders/0 --to 5000 --new-shards 2"), 0, "");
+    for flags in ["", " --dry-run"] {
+        let output = lab.expect(&format!("{again}{flags}"), 0, "nothing to do");
+        assert!(output.contains("--force copies the old data again"), "{output}");
+        lab.expect(&format!("{again}{flags} --json"), 0, "already_done");
+    }
+    lab.expect(&format!("{again} --force --dry-run"), 0, "will overwrite");
+    lab.expect(&format!("{new} export"), 0, r#""position":"5000""#);
+
+    lab.expect(&format!("{again} --force"), 0, "will overwrite");
+    let export = lab.expect(&format!("{new} export"), 0, r#""position":"4""#);
+    assert!(!export.contains(r#""position":"5000""#), "{export}");
+}
+
+/// Z8.
+#[test]
+fn a_job_that_the_backup_lacks_stays_paused() {
+    let lab = Lab::new();
+    lab.expect(&format!("{OLD} {SEED}"), 0, "seeded");
+    lab.expect(&format!("{OLD} export backup"), 0, "exported");
+    let start = || lab.exec(&format!("{OLD} --ttl 1s --every 0_0_29_2_* --name job"), "true");
+    let mut job = start();
+    job.after("next run");
+    job.child.signal(Signal::SIGTERM);
+    job.end();
+    lab.expect(&format!("{OLD} schedule pause job"), 0, "");
+    lab.expect(&format!("{OLD} import --replace backup"), 0, "imported");
+    assert_eq!(start().after("schedule `job` is "), "paused");
+}
+
+#[test]
+fn a_dry_run_of_an_import_describes_the_file_and_changes_nothing() {
+    let lab = Lab::new();
+    let old = "--backend sqlite:old.db";
+    let mut worker =
+        lab.exec(&format!("{old} --shards orders --count 1 --member a"), "echo up; exec sleep 600");
+    worker.after("up");
+    lab.expect(&format!("{old} export backup"), 0, "running group");
+    let backup = fs::read_to_string(lab.0.path().join("backup")).unwrap();
+    let header: serde_json::Value = serde_json::from_str(backup.lines().next().unwrap()).unwrap();
+    let date = &header["exported_at"].as_str().unwrap()[..19];
+    let file = format!("from group `default`, and was exported at {date}Z");
+
+    let check = format!("{old} import --dry-run backup");
+    for (flags, code, part) in [
+        ("", 1, "pass --replace"),
+        (" --group other", 1, "--rename"),
+        (" --replace", 0, "would overwrite its checkpoints (orders)"),
+        (" --replace", 0, "would start a quarantine"),
+        (" --replace", 0, "before you import it: member a"),
+    ] {
+        let output = lab.expect(&format!("{check}{flags}"), code, part);
+        assert!(output.contains(&file), "{output}");
+    }
+    lab.expect(&format!("{check} --replace --json"), 0, r#""overwrites":["checkpoints (orders)"]"#);
+    // A mark or a quarantine would refuse this.
+    lab.expect(&format!("exec {old} --lock free --try -- true"), 0, "");
+
+    lab.expect("--backend sqlite:new.db import --dry-run backup", 0, "would overwrite nothing");
+    assert!(!lab.0.path().join("new.db").exists());
+}
+
+/// A writable connection would start the quarantine of a new or wiped Redis.
+#[test]
+fn a_dry_run_of_an_import_writes_nothing_to_an_empty_redis() {
+    let Some(program) = found("redis-bin", RedisProgram::find()) else {
+        return;
+    };
+    let lab = Lab::new();
+    let redis = Redis::start(&program, &[]).unwrap();
+    lab.expect(&format!("{OLD} {SEED}"), 0, "seeded");
+    lab.expect(&format!("{OLD} export backup"), 0, "exported");
+    let check = format!("--backend {} import --replace --dry-run backup", redis.url());
+    lab.expect(&check, 0, "would overwrite nothing");
+    let keyspace = redis.ask(&["INFO", "keyspace"]).unwrap().text();
+    assert!(!keyspace.contains("keys="), "{keyspace}");
+}
+
 #[test]
 fn an_export_from_the_old_url_does_not_replace_a_backup() {
     let lab = Lab::new();

@@ -110,9 +110,14 @@ pub(super) async fn ensure_stopped(store: &Store<'_>) -> Result<()> {
     ensure_idle(store).await
 }
 
-/// Checks that the group is idle, and is either empty or holds the unfinished import `id`.
+/// Checks that the group is idle and [empty](ensure_empty).
 pub(super) async fn ensure_unused(store: &Store<'_>, mark: &Mark, id: u64) -> Result<()> {
     ensure_idle(store).await?;
+    ensure_empty(store, mark, id).await
+}
+
+/// Checks that the group either has no data or holds the unfinished import `id`.
+pub(super) async fn ensure_empty(store: &Store<'_>, mark: &Mark, id: u64) -> Result<()> {
     let found = match mark.phase {
         Phase::Importing if mark.id == id => return Ok(()),
         Phase::Importing => vec!["another import or move that didn't finish".into()],
@@ -126,6 +131,22 @@ pub(super) async fn ensure_unused(store: &Store<'_>, mark: &Mark, id: u64) -> Re
 
 /// Checks every record against the store's limits, and the file's tokens against its clock (Z5).
 pub(super) async fn ensure_fits(store: &Store<'_>, file: &ExportFile) -> Result<()> {
+    for Sample { problem, position } in check_limits(store, file).await? {
+        if !accepts(store, position).await? {
+            return Err(exceeds_limits(store, &problem));
+        }
+    }
+    Ok(())
+}
+
+/// An unusual position. Only a write can show whether the store accepts it.
+pub(super) struct Sample {
+    problem: String,
+    position: Position,
+}
+
+/// The part of [`ensure_fits`] that only reads. Returns what is left to try out.
+pub(super) async fn check_limits(store: &Store<'_>, file: &ExportFile) -> Result<Vec<Sample>> {
     let high_water_mark = file.contents.high_water_mark;
     let lag =
         Duration::from_millis(high_water_mark.saturating_sub(store.time().await?.unix_millis));
@@ -138,9 +159,6 @@ pub(super) async fn ensure_fits(store: &Store<'_>, file: &ExportFile) -> Result<
         )));
     }
 
-    let exceeds_limits = |problem| {
-        StateError::rejected(format!("the group exceeds {}'s limits: {problem}", store.name))
-    };
     let limit = store.assignments.max_document_bytes();
     // The traits don't describe these two limits: Postgres can't store NUL, and a store that escapes
     // positions may run out of room.
@@ -149,36 +167,34 @@ pub(super) async fn ensure_fits(store: &Store<'_>, file: &ExportFile) -> Result<
     let mut max_escaped_bytes = MAX_POSITION_BYTES;
     for record in file.records()? {
         let record = record?;
-        record.document(FencingToken::new(high_water_mark), limit).map_err(exceeds_limits)?;
+        record
+            .document(FencingToken::new(high_water_mark), limit)
+            .map_err(|problem| exceeds_limits(store, &problem))?;
         let name = record.name();
         let position = match &record {
             Record::Checkpoint(entry) => entry.position.as_deref().unwrap_or_default(),
             _ => "",
         };
         if name.contains('\0') || position.contains('\0') {
-            with_nul = Some((
-                format!("keyspace {name:?} has a NUL byte in its name or a position"),
-                Position::new("\0"),
-            ));
+            with_nul = Some(Sample {
+                problem: format!("keyspace {name:?} has a NUL byte in its name or a position"),
+                position: Position::new("\0"),
+            });
         }
         let escaped_bytes = serde_json::to_string(position).map_or(0, |json| json.len());
         if escaped_bytes > max_escaped_bytes {
             max_escaped_bytes = escaped_bytes;
-            largest = Some((
-                format!("keyspace {name:?} has a position that is too large"),
-                Position::new(position),
-            ));
+            largest = Some(Sample {
+                problem: format!("keyspace {name:?} has a position that is too large"),
+                position: Position::new(position),
+            });
         }
     }
+    Ok(with_nul.into_iter().chain(largest).collect())
+}
 
-    for sample in [with_nul, largest] {
-        if let Some((problem, position)) = sample
-            && !accepts(store, position).await?
-        {
-            return Err(exceeds_limits(problem));
-        }
-    }
-    Ok(())
+fn exceeds_limits(store: &Store<'_>, problem: &str) -> StateError {
+    StateError::rejected(format!("the group exceeds {}'s limits: {problem}", store.name))
 }
 
 async fn accepts(store: &Store<'_>, position: Position) -> Result<bool> {

@@ -1,5 +1,6 @@
 //! The export format: a header, one record per line, and a checksum.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek as _, Write};
 
@@ -73,6 +74,24 @@ impl ExportFile {
     /// Returns what the export contains.
     pub fn summary(&self) -> &Summary {
         &self.contents.summary
+    }
+
+    /// Returns when the export was made, by the clock of the store that it came from.
+    pub fn exported_at(&self) -> Timestamp {
+        self.contents.header.exported_at
+    }
+
+    /// Returns the names of the schedules that the export has.
+    pub(super) fn schedules(&self) -> Result<BTreeSet<String>> {
+        let mut names = BTreeSet::new();
+        for record in self.records()? {
+            if let Record::Checkpoint(entry) = record?
+                && entry.position.is_some()
+            {
+                names.extend(entry.keyspace.strip_prefix(SCHEDULE_PREFIX).map(str::to_owned));
+            }
+        }
+        Ok(names)
     }
 
     /// Reads the records from the start. All calls share one file position.

@@ -14,7 +14,7 @@ use futures_util::future::try_join_all;
 use super::error::StateError;
 use super::file::ExportFile;
 use super::record::Record;
-use super::report::{Outcome, Step, Warning};
+use super::report::{ImportPlan, Outcome, Step, Warning};
 use super::store::{CONCURRENCY, Checkpoints, Store, timestamp};
 use super::{Result, checks, inventory};
 use crate::runtime::control_store;
@@ -24,7 +24,7 @@ use crate::schedule::relocation::Relocation;
 pub(super) async fn import_file(store: &Store<'_>, file: &ExportFile) -> Result<Outcome> {
     let contents = &file.contents;
     let mark = store.mark().await?;
-    if mark.phase == Phase::Imported && mark.id == contents.checksum {
+    if is_imported(&mark, file) {
         return Ok(Outcome::AlreadyDone);
     }
 
@@ -39,6 +39,21 @@ pub(super) async fn import_file(store: &Store<'_>, file: &ExportFile) -> Result<
     import.run().await?;
     open(store, mark, contents.checksum).await?;
     Ok(Outcome::Copied(contents.summary.clone()))
+}
+
+/// Makes the checks of [`import_file`] that only read, and lists the processes instead of refusing them.
+pub(super) async fn plan(store: &Store<'_>, file: &ExportFile) -> Result<ImportPlan> {
+    let mark = store.mark().await?;
+    if is_imported(&mark, file) {
+        return Ok(ImportPlan { is_done: true, ..ImportPlan::default() });
+    }
+    checks::ensure_empty(store, &mark, file.contents.checksum).await?;
+    checks::check_limits(store, file).await?;
+    Ok(ImportPlan { users: checks::users(store).await?.names, ..ImportPlan::default() })
+}
+
+fn is_imported(mark: &Mark, file: &ExportFile) -> bool {
+    mark.phase == Phase::Imported && mark.id == file.contents.checksum
 }
 
 /// Even a fleet that was stopped for the export may have run since then (Z6).

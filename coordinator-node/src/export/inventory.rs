@@ -25,8 +25,11 @@ pub(super) async fn names(store: &Store<'_>) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Returns one phrase for each kind of data that the group has.
-pub(super) async fn describe(store: &Store<'_>) -> Result<Vec<String>> {
+/// Returns one phrase for each kind of data that the group has. `includes` selects the schedules.
+pub(super) async fn describe(
+    store: &Store<'_>,
+    includes: impl Fn(&String) -> bool,
+) -> Result<Vec<String>> {
     let mut progress = BTreeSet::new();
     let mut schedules = Vec::new();
     for name in keyspaces(store).await? {
@@ -39,9 +42,11 @@ pub(super) async fn describe(store: &Store<'_>) -> Result<Vec<String>> {
         }
     }
 
-    let paused = store
+    let mut paused = store
         .call(|| Box::pin(paused_schedules(store.checkpoints, store.group)), CheckpointError::kind)
         .await?;
+    schedules.retain(&includes);
+    paused.retain(&includes);
     let kinds =
         [("checkpoints", Vec::from_iter(progress)), ("schedules", schedules), ("pauses", paused)];
     let mut found: Vec<_> = kinds

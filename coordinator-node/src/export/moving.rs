@@ -34,9 +34,20 @@ impl Move<'_> {
     pub(super) fn check(&self) -> Precompiled<'_, Result<MovePlan>> {
         Precompiled::new(async move {
             let target = &self.target;
-            let id = self.id(&self.source.mark().await?)?;
+            let source_mark = self.source.mark().await?;
             let target_mark = target.mark().await?;
-            self.check_target(&target_mark, id).await?;
+            if !has_moved_to(&source_mark, &target_mark) {
+                self.check_target(&target_mark, self.id(&source_mark)?).await?;
+            } else if self.is_done(&target_mark) {
+                return Ok(MovePlan {
+                    summary: Summary { group: self.source.group.to_string(), ..Summary::default() },
+                    downtime: Duration::ZERO,
+                    quarantine: None,
+                    is_done: true,
+                });
+            } else {
+                checks::ensure_idle(target).await?;
+            }
             let file = self.read().await?;
             if self.is_replacing {
                 replace::announce(target, &target_mark, &file, self.is_forced).await?;
@@ -49,6 +60,7 @@ impl Move<'_> {
                     .quarantine
                     .map(|quarantine| quarantine.ends_within),
                 summary: file.contents.summary,
+                is_done: false,
             })
         })
     }
@@ -59,10 +71,7 @@ impl Move<'_> {
             let target = &self.target;
             let source_mark = source.mark().await?;
             let target_mark = target.mark().await?;
-            // The numbers also match if the target is the source itself, under another URL.
-            let is_own_copy =
-                target_mark.phase != Phase::Moved && source_mark.copy == target_mark.copy;
-            if source_mark.phase == Phase::Moved && is_own_copy {
+            if has_moved_to(&source_mark, &target_mark) {
                 return self.finish(target_mark, source_mark.id).await;
             }
 
@@ -98,7 +107,7 @@ impl Move<'_> {
 
     /// Completes a move whose source is already marked as moved to this target.
     async fn finish(&self, target_mark: Mark, id: u64) -> Result<Outcome> {
-        if target_mark.phase != Phase::Importing && !self.is_replacing {
+        if self.is_done(&target_mark) {
             return Ok(Outcome::AlreadyDone);
         }
         let mode = if self.is_replacing || target_mark.id == replace::ID {
@@ -110,6 +119,12 @@ impl Move<'_> {
         let (summary, closed) = self.copy(target_mark, id, mode).await?;
         import::open(&self.target, closed, id).await?;
         Ok(Outcome::Copied(summary))
+    }
+
+    /// Once the target has opened, it has the live data, and the source is outdated (Z4).
+    fn is_done(&self, target_mark: &Mark) -> bool {
+        let copies_again = self.is_replacing && self.is_forced;
+        target_mark.phase != Phase::Importing && !copies_again
     }
 
     async fn check_target(&self, target_mark: &Mark, id: u64) -> Result<()> {
@@ -197,6 +212,12 @@ impl Move<'_> {
         checks::ensure_fits(&self.target, &file).await?;
         Ok(file)
     }
+}
+
+/// Returns whether the source is marked as moved to this very target.
+fn has_moved_to(source: &Mark, target: &Mark) -> bool {
+    // The numbers also match if the target is the source itself, under another URL.
+    source.phase == Phase::Moved && target.phase != Phase::Moved && source.copy == target.copy
 }
 
 fn risk(file: &ExportFile) -> Option<String> {

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
+use coordinator_core::__private::SCHEDULE_REQUESTS;
 use coordinator_core::{
-    AssignmentError, Epoch, FencingToken, Group, Incarnation, Keyspace, MemberId, MemberState,
-    MembershipError, ShardId, StoredCheckpoint, Swap, Swapped,
+    AssignmentError, CheckpointError, Epoch, FencingToken, Group, Incarnation, Keyspace, MemberId,
+    MemberState, MembershipError, ShardId, StoredCheckpoint, Swap, Swapped,
 };
 use futures_util::future::try_join_all;
 
@@ -13,12 +14,12 @@ use super::error::StateError;
 use super::file::ExportFile;
 use super::import::{self, Import, Split};
 use super::record::Record;
-use super::report::{Outcome, Step, Warning};
+use super::report::{ImportPlan, Outcome, Step, Warning};
 use super::store::{CONCURRENCY, Checkpoints, Store, timestamp};
 use super::{Result, checks, inventory, reading};
 use crate::runtime::control_store;
 use crate::runtime::group_mark::{Mark, Phase};
-use crate::schedule::relocation::Merge;
+use crate::schedule::relocation::{Merge, PendingPauses};
 
 /// The ID in the mark during a replacement. No file or move has it, so only another replacement can
 /// continue from the mixed data.
@@ -31,13 +32,7 @@ pub(super) async fn import_file(
 ) -> Result<Outcome> {
     let contents = &file.contents;
     let old = store.mark().await?;
-    if old.phase == Phase::Moved && !is_forced {
-        let risk = format!(
-            "group `{}` has moved to `{}`, so importing it here would let both stores run its work",
-            store.group, old.location
-        );
-        return Err(StateError::NeedsForce { risk });
-    }
+    ensure_not_moved(store, &old, is_forced)?;
     checks::ensure_idle(store).await?;
     checks::ensure_fits(store, file).await?;
     announce(store, &old, file, is_forced).await?;
@@ -57,32 +52,72 @@ pub(super) async fn import_file(
     Ok(Outcome::Copied(contents.summary.clone()))
 }
 
-/// Checks that the group may be overwritten, and says what it holds.
+/// Makes the checks of [`import_file`] that only read, and lists the processes instead of refusing them.
+pub(super) async fn plan(
+    store: &Store<'_>,
+    file: &ExportFile,
+    is_forced: bool,
+) -> Result<ImportPlan> {
+    let mark = store.mark().await?;
+    ensure_not_moved(store, &mark, is_forced)?;
+    checks::check_limits(store, file).await?;
+    Ok(ImportPlan {
+        overwrites: overwrites(store, &mark, file, is_forced).await?,
+        users: checks::users(store).await?.names,
+        is_done: false,
+    })
+}
+
+fn ensure_not_moved(store: &Store<'_>, mark: &Mark, is_forced: bool) -> Result<()> {
+    if mark.phase == Phase::Moved && !is_forced {
+        let risk = format!(
+            "group `{}` has moved to `{}`, so importing it here would let both stores run its work",
+            store.group, mark.location
+        );
+        return Err(StateError::NeedsForce { risk });
+    }
+    Ok(())
+}
+
+/// Checks that the group may be overwritten, and warns of what it would lose.
 pub(super) async fn announce(
     store: &Store<'_>,
     mark: &Mark,
     file: &ExportFile,
     is_forced: bool,
 ) -> Result<()> {
-    let group = store.group.clone();
+    let found = overwrites(store, mark, file, is_forced).await?;
+    if !found.is_empty() {
+        store.warn(&Warning::Overwriting { group: store.group.clone(), found });
+    }
+    Ok(())
+}
+
+/// Checks that the group may be overwritten, and describes what it would lose.
+async fn overwrites(
+    store: &Store<'_>,
+    mark: &Mark,
+    file: &ExportFile,
+    is_forced: bool,
+) -> Result<Vec<String>> {
+    let group = store.group;
     if mark.phase == Phase::Unknown
-        && let Some(why) = mark.refusal(&group)
+        && let Some(why) = mark.refusal(group)
     {
         return Err(StateError::rejected(why));
     }
-    let found = inventory::describe(store).await?;
-    if found.is_empty() {
-        return Ok(());
-    }
-    if file.summary().is_empty() && !is_forced {
+    if file.summary().is_empty()
+        && !is_forced
+        && !inventory::describe(store, |_| true).await?.is_empty()
+    {
         let risk = format!(
             "there is nothing to copy, so this would only erase the data of group `{group}` on {}",
             store.name
         );
         return Err(StateError::NeedsForce { risk });
     }
-    store.warn(&Warning::Overwriting { group, found });
-    Ok(())
+    let copied = file.schedules()?;
+    inventory::describe(store, |schedule| copied.contains(schedule)).await
 }
 
 /// Marks the group as importing, which supersedes any other attempt. `copy` is for [`Mark::copy`].
@@ -110,12 +145,15 @@ pub(super) async fn run(import: &Import<'_>) -> Result<()> {
     import.wait_for_clock().await?;
     let time = store.time().await?;
     let floor = FencingToken::new(time.unix_millis);
+    let read_pauses = || PendingPauses::read(store.checkpoints, store.group);
+    let pauses = store.call(|| Box::pin(read_pauses()), CheckpointError::kind).await?;
     let mut replacement = Replacement {
         import,
         merge: Merge {
             relocation: import.relocation,
             intact_since: time.intact_since.map(timestamp),
             now: timestamp(time.unix_millis),
+            pauses,
         },
         floor,
         highest_fence: floor,
@@ -161,9 +199,15 @@ impl Replacement<'_> {
         let mut done = 0;
         store.report(Step::Writing, done, total);
         let mut records = import.file.records()?.peekable();
-        let found = reading::keyspaces(store, definitions).await?.names;
-        while let Some(batch) = import.next_batch(&mut records, Split::BetweenKeyspaces)? {
+        let mut found = reading::keyspaces(store, definitions).await?.names;
+        // The target's requests go last, so that an interruption can't lose a pause that has yet to
+        // be saved in its schedule's record (Z8).
+        let requests = Keyspace::from(SCHEDULE_REQUESTS);
+        let mut last_batch = BTreeMap::new();
+        last_batch.extend(found.take(&requests).map(|name| (name, Checkpoints::new())));
+        while let Some(mut batch) = import.next_batch(&mut records, Split::BetweenKeyspaces)? {
             done += batch.values().map(|list| list.len() as u64).sum::<u64>();
+            last_batch.extend(batch.remove_entry(&requests));
             self.overwrite(batch).await?;
             store.report(Step::Writing, done, total);
         }
@@ -173,7 +217,7 @@ impl Replacement<'_> {
             let batch = names.iter().map(|name| (name.clone(), Checkpoints::new())).collect();
             self.overwrite(batch).await?;
         }
-        Ok(())
+        self.overwrite(last_batch).await
     }
 
     /// Rewrites whole keyspaces. Even a checkpoint that is already right gets a new fence, so that a

@@ -64,6 +64,20 @@ pub struct MovePlan {
     pub downtime: Duration,
     /// What is left of the target's quarantine. A move can't finish before that ends either.
     pub quarantine: Option<Duration>,
+    /// Whether the group has already moved to this target, so that nothing would be copied.
+    pub is_done: bool,
+}
+
+/// What an import would do, returned by [`GroupState::plan_import`](super::GroupState::plan_import).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ImportPlan {
+    /// Describes each kind of data that would be overwritten.
+    pub overwrites: Vec<String>,
+    /// Describes the members and lease holders that must stop first.
+    pub users: Vec<String>,
+    /// Whether this file has already been imported, so that nothing would be copied.
+    pub is_done: bool,
 }
 
 /// A consequence that an operator should know about. It doesn't stop the call.

@@ -2,6 +2,8 @@
 //!
 //! A record names the last data loss that it accounts for, which only has a meaning in its own store.
 
+use std::collections::BTreeMap;
+
 use coordinator_core::{CheckpointError, CheckpointStore, Group, Keyspace, Position};
 use jiff::Timestamp;
 
@@ -51,6 +53,26 @@ pub(crate) struct Merge {
     /// The target's last possible data loss.
     pub(crate) intact_since: Option<Timestamp>,
     pub(crate) now: Timestamp,
+    pub(crate) pauses: PendingPauses,
+}
+
+/// The target's pauses and resumes. A schedule's record lacks those that no leader has seen.
+pub(crate) struct PendingPauses(BTreeMap<String, Requests>);
+
+impl PendingPauses {
+    pub(crate) async fn read(
+        store: &dyn CheckpointStore,
+        group: &Group,
+    ) -> Result<Self, CheckpointError> {
+        Ok(Self(Table::read(store, group).await?.rows))
+    }
+
+    fn save_in(&self, name: &str, record: &mut Record) {
+        if let Some(&Requests { pause, resume, .. }) = self.0.get(name) {
+            let requests = &mut record.ledger.requests;
+            *requests = requests.merge(Requests { pause, resume, ..Requests::default() });
+        }
+    }
 }
 
 impl Merge {
@@ -72,8 +94,11 @@ impl Merge {
         match copied.as_ref().map(Record::decode) {
             Some(Ok(copied)) => record = combine(name, copied, record),
             Some(Err(_)) => return copied,
-            // The source may have run the schedule, and then removed it.
-            None => add_doubt(&mut record, self.now),
+            None => {
+                // The source may have run the schedule, and then removed it.
+                add_doubt(&mut record, self.now);
+                self.pauses.save_in(name, &mut record);
+            }
         }
         Some(record.encode(usize::MAX).unwrap_or(found))
     }

@@ -1,5 +1,6 @@
 //! Imports and moves that overwrite a group (Z7, Z8).
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -361,17 +362,81 @@ async fn a_second_move_does_not_repeat_a_run_that_the_target_has_lost() {
     assert_eq!(runs.lock().unwrap().len(), 1);
 }
 
-/// Z7.
+/// Z4, Z7.
 #[tokio::test(start_paused = true)]
-async fn a_group_can_move_back_and_a_finished_replacement_can_be_repeated() {
+async fn a_group_can_move_back_and_only_force_repeats_that() {
     let fleet = Fleet::stopped().await;
     fleet.move_all().await.unwrap();
     fleet.run(&fleet.new).await;
-    for _ in 0..2 {
-        let back = move_over(fleet.new.connect("x"), fleet.old.connect("x"));
-        assert!(matches!(back.await, Ok(Outcome::Copied(_))));
+    let target = operator(&fleet.old).await;
+    for (is_forced, is_copied, event) in [(false, true, 2), (false, false, 3), (true, true, 2)] {
+        let state = operator(&fleet.new).await.state().replace(true).force(is_forced);
+        assert_eq!(state.plan_move(&target).await.unwrap().is_done, !is_copied);
+        let outcome = state.move_to(&target, "there").await.unwrap();
+        assert_eq!(matches!(outcome, Outcome::Copied(_)), is_copied);
         assert!(refusal(&fleet.new).await.is_some());
-        fleet.resumes_from(&fleet.old, 2).await;
+        fleet.resumes_from(&fleet.old, event).await;
+    }
+}
+
+/// Z4.
+#[tokio::test(start_paused = true)]
+async fn a_move_that_was_killed_just_before_the_target_opened_is_finished_without_force() {
+    let mut was_marked = false;
+    for write in 0.. {
+        let fleet = rolled_back().await;
+        let stop = Breakpoint::at_write(write);
+        if !stop.interrupts(move_over(stop.connect(&fleet.old), stop.connect(&fleet.new))).await {
+            break;
+        }
+        let state = operator(&fleet.old).await.state().replace(true);
+        was_marked |= state.moved_to().await.unwrap().is_some();
+        let target = operator(&fleet.new).await;
+        assert!(!state.plan_move(&target).await.unwrap().is_done);
+        assert!(matches!(state.move_to(&target, "there").await, Ok(Outcome::Copied(_))));
+        assert_eq!(refusal(&fleet.new).await, None);
+    }
+    assert!(was_marked);
+}
+
+/// Z8.
+#[tokio::test(start_paused = true)]
+async fn a_schedule_that_the_file_lacks_keeps_a_pause_or_resume_that_no_leader_has_seen() {
+    let run = async |store: &MemoryStore| {
+        let member = node(store, "a").await;
+        let ran = Arc::new(Mutex::new(BTreeSet::new()));
+        for name in ["to-pause", "to-resume"] {
+            let ran = ran.clone();
+            tokio::spawn(member.schedule(name, "*/10 * * * * *").run(move |_| {
+                ran.lock().unwrap().insert(name);
+                async { Ok(()) }
+            }));
+        }
+        pass(12.0).await;
+        member.shutdown().await.unwrap();
+        Vec::from_iter(ran.lock().unwrap().clone())
+    };
+    for write in 0.. {
+        let (fleet, file) = with_stale_export().await;
+        let store = &fleet.old;
+        let operator = operator(store).await;
+        run(store).await;
+        operator.schedule("to-resume").pause().await.unwrap();
+        assert_eq!(run(store).await, ["to-pause"]);
+        operator.schedule("to-pause").pause().await.unwrap();
+        operator.schedule("to-resume").resume().await.unwrap();
+
+        let stop = Breakpoint::at_write(write);
+        let was_killed = stop.interrupts(replace(stop.connect(store), &file)).await;
+        if was_killed {
+            replace(store.connect("x"), &file).await.unwrap();
+        }
+        assert_eq!(run(store).await, ["to-resume"], "write {write}");
+        operator.schedule("to-pause").resume().await.unwrap();
+        assert_eq!(run(store).await, ["to-pause", "to-resume"]);
+        if !was_killed {
+            break;
+        }
     }
 }
 

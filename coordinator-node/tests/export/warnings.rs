@@ -3,10 +3,12 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
-use coordinator_node::export::{ExportFile, Warning};
+use coordinator_node::export::{ExportFile, StateError, Warning};
 
-use super::fleet::{Fleet, export, operator};
+use super::fleet::{Fleet, export, operator, operator_on};
+use crate::support::pass;
 
 #[tokio::test(start_paused = true)]
 async fn an_import_warns_before_it_overwrites_or_quarantines() {
@@ -34,6 +36,35 @@ async fn an_import_warns_before_it_overwrites_or_quarantines() {
             assert!(warning.contains(part), "{warning}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plan_says_what_an_import_would_overwrite_while_the_fleet_runs() {
+    let fleet = Fleet::stopped().await;
+    let store = &fleet.old;
+    let member = fleet.start(store, "a").await;
+    let mut file = ExportFile::read(export(store).await.as_bytes()).unwrap();
+    tokio::spawn(member.schedule("extra", "@daily").run(|_| async { Ok(()) }));
+    pass(5.0).await;
+    operator(store).await.schedule("extra").pause().await.unwrap();
+
+    let read_only = intercept(store.connect("x"), |call| match call {
+        Call::Replace(_) | Call::Swap(_) => Action::unavailable("unexpected write"),
+        _ => Action::Forward,
+    });
+    let state = operator_on(read_only).await.state();
+    let error = state.plan_import(&mut file).await.unwrap_err();
+    assert!(matches!(error, StateError::NotEmpty { .. }), "{error}");
+    let plan = state.replace(true).plan_import(&mut file).await.unwrap();
+    let wanted = ["checkpoints (orders, tenants)", "schedules (job, paused)", "pauses (paused)"];
+    assert_eq!(plan.overwrites, wanted);
+    assert_eq!(plan.users, ["member a"]);
+    assert_eq!(store.quarantine(), None);
+
+    let state = operator(&fleet.new).await.state();
+    assert!(!state.plan_import(&mut file).await.unwrap().is_done);
+    state.import(&mut file).await.unwrap();
+    assert!(state.plan_import(&mut file).await.unwrap().is_done);
 }
 
 /// Z5.
