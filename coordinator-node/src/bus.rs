@@ -1,5 +1,6 @@
 //! The cluster bus: typed broadcast messages with gap detection.
 
+mod best_effort;
 mod feed;
 mod message;
 mod outgoing;
@@ -16,13 +17,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::{Mutex, StoreError};
-use coordinator_core::{BoxError, BusError, Bytes, ClusterBus, Payload, Start, Topic, scoped};
+use coordinator_core::{
+    BoxError, BusError, Bytes, ClusterBus, Group, Payload, Start, Topic, scoped,
+};
 use tracing::warn;
 
 use crate::errors::RuntimeEnded;
 use crate::runtime::context::Context;
 use crate::runtime::portable::timeout;
 use crate::runtime::tasks::Handle;
+use best_effort::BestEffortPublishers;
 use feed::{Reader, TopicFeed};
 #[cfg(feature = "json")]
 pub use message::Json;
@@ -104,6 +108,7 @@ impl Bus {
                 outgoing,
                 wire_topics: Mutex::default(),
                 feeds: Mutex::default(),
+                best_effort: Arc::default(),
             })
         });
         Self { shared }
@@ -212,6 +217,11 @@ impl Bus {
     }
 }
 
+/// Returns the name under which an application's topic reaches the backend.
+fn wire_name(group: &Group, topic: &str) -> String {
+    scoped(group, "topic", topic)
+}
+
 /// Extracts the cause from a backend error, so that it can be rewrapped with the user-facing topic
 /// name.
 fn into_cause(error: BusError) -> BoxError {
@@ -259,6 +269,7 @@ struct Inner {
     /// Caches the wire name of each topic.
     wire_topics: Mutex<BTreeMap<String, Topic>>,
     feeds: Mutex<Feeds>,
+    best_effort: Arc<BestEffortPublishers>,
 }
 
 #[derive(Default)]
@@ -292,7 +303,7 @@ impl Inner {
         if wire_topics.len() >= MAX_CACHED_TOPICS {
             wire_topics.clear();
         }
-        let wire = Topic::named(scoped(&self.context.group, "topic", name));
+        let wire = Topic::named(wire_name(&self.context.group, name));
         wire_topics.insert(name.to_owned(), wire.clone());
         wire
     }
@@ -342,7 +353,8 @@ impl Inner {
         } else {
             feeds.dedicated.push(feed.clone());
         }
-        let reader = Reader::new(self.context.clone(), self.bus.clone(), feed.clone());
+        let reader =
+            Reader::new(self.context.clone(), self.bus.clone(), feed.clone(), &self.best_effort);
         drop(self.context.tasks.spawn(reader.run()));
         Ok(feed)
     }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use coordinator_core::DEFAULT_TTL;
 use coordinator_memory::MemoryStore;
 use coordinator_node::{BusError, Bytes, GapCause, Incoming, Node, Subscription, Topic};
 use tokio::time::{Instant, sleep, timeout};
@@ -359,4 +360,18 @@ async fn a_gap_that_covers_a_loss_of_unknown_size_has_no_count() {
     store.link("b").resume();
     sleep(SILENCE).await;
     assert_eq!(drain(&mut small).await, (10, vec![None]));
+}
+
+/// The guide tells caches to check readiness, because the gap only arrives after a partition.
+#[tokio::test(start_paused = true)]
+async fn a_partitioned_subscriber_is_unready_before_it_receives_a_gap() {
+    let (store, _a, b) = pair(1).await;
+    let mut numbers = subscribe(&b).await;
+    assert!(b.health().is_ready());
+    store.link("b").cut();
+    assert!(timeout(DEFAULT_TTL, numbers.next()).await.is_err());
+    assert!(!b.health().is_ready());
+    store.link("b").heal();
+    let incoming = timeout(Duration::from_mins(1), numbers.next()).await;
+    assert!(matches!(incoming, Ok(Some(Incoming::Gap(_)))), "{incoming:?}");
 }

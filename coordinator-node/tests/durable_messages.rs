@@ -9,6 +9,7 @@ use coordinator_node::{
 };
 use tokio::time::{Instant, timeout};
 
+use crate::support::logs::Logs;
 use crate::support::{pass, within};
 
 const SIGNUPS: Topic<String> = Topic::new("signups");
@@ -212,4 +213,34 @@ async fn a_refused_replay_says_what_would_work() {
     let bus = MemoryStore::new().connect("a").bus.unwrap();
     let refused = bus.subscribe(&[], Start::Oldest).await;
     assert!(matches!(refused, Err(BusError::Rejected { source, .. }) if source.is::<NotDurable>()));
+}
+
+/// U20.
+#[tokio::test(start_paused = true)]
+async fn a_durable_subscriber_warns_once_about_each_best_effort_publisher() {
+    const OTHER: Topic<String> = Topic::new("other");
+    let logs = Logs::capture();
+    let store = MemoryStore::new();
+    let named = async |name: &str, backend| {
+        Node::builder("shop").member(name).backend(backend).start().await.unwrap()
+    };
+    let reader = named("reader", store.connect_durable("reader")).await;
+    let mut subscriptions = [
+        subscribe(&reader, Start::Now).await,
+        subscribe(&reader, Start::Oldest).await,
+        reader.bus().subscribe(&OTHER).await.unwrap(),
+    ];
+    publish(&reader, "stored").await;
+    for name in ["script-1", "script-2"] {
+        let script = named(name, store.connect(name)).await;
+        let _best_effort = subscribe(&script, Start::Now).await;
+        for topic in [SIGNUPS, SIGNUPS, OTHER] {
+            script.bus().publish(&topic, &name.to_owned()).await.unwrap();
+        }
+        for subscription in &mut subscriptions {
+            assert!(received(subscription).await.contains(&name.to_owned()));
+        }
+        assert_eq!(logs.count(&["isn't durable", "spill=always", name]), 1);
+    }
+    assert_eq!(logs.count(&["isn't durable"]), 2);
 }

@@ -79,20 +79,6 @@ async fn a_message_without_a_cursor_is_delivered_and_keeps_the_position() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_replaying_subscription_warns_of_a_message_without_a_cursor() {
-    let logs = Logs::capture();
-    let store = MemoryStore::new();
-    let a = durable(&store, "a").await;
-    let script = node(&store, "script").await;
-    for (start, warnings) in [(Start::Now, 0), (Start::Oldest, 1)] {
-        let mut orders = a.bus().subscribe(&ORDERS).start(start).await.unwrap();
-        publish(&script, &["x"]).await;
-        while !matches!(within(5.0, orders.next()).await, Some(Incoming::Message(_))) {}
-        assert_eq!(logs.count(&["no cursor"]), warnings);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn leaving_the_loop_repeats_the_current_message_unless_it_was_saved() {
     let a = durable(&MemoryStore::new(), "a").await;
     let (_shards, shard) = own(&a, 1).await;

@@ -15,8 +15,9 @@ use tokio::task::yield_now;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
-use super::into_cause;
+use super::best_effort::BestEffortPublishers;
 use super::queue::{Chunk, Event, Queue};
+use super::{into_cause, wire_name};
 use crate::runtime::backend_call::{CALL_TIMEOUT, call_within};
 use crate::runtime::context::Context;
 use crate::runtime::logins::Request;
@@ -171,7 +172,8 @@ pub(super) struct Reader {
     backoff: Backoff,
     recovery: Recovery,
     random: StdRng,
-    has_reported_unstored: bool,
+    /// Where to report a message without a cursor, if this feed's messages should all have one.
+    best_effort: Option<Arc<BestEffortPublishers>>,
 }
 
 impl Reader {
@@ -179,20 +181,24 @@ impl Reader {
         context: Arc<Context>,
         bus: Arc<dyn ClusterBus>,
         shared: Arc<TopicFeed>,
+        best_effort: &Arc<BestEffortPublishers>,
     ) -> Self {
+        // Messages on native store channels are not persisted.
+        let durable = bus.capabilities().durable && !shared.topic.is_channel();
+        // Our own topics are never replayed, so it doesn't matter how tools publish to them.
+        let is_user_topic = shared.topic.name().starts_with(&wire_name(&context.group, ""));
         Self {
             gaps: GapDetector {
                 receiver: Receiver::new(context.steady()),
                 own_instance: context.instance,
-                // Messages on native store channels are not persisted.
-                durable: bus.capabilities().durable && !shared.topic.is_channel(),
+                durable,
                 cursor: None,
                 was_live: false,
             },
             backoff: BACKOFF,
             recovery: context.recoveries.starting(format!("subscription/{}", shared.topic)),
             random: context.fork_random(),
-            has_reported_unstored: false,
+            best_effort: (durable && is_user_topic).then(|| best_effort.clone()),
             context,
             bus,
             shared,
@@ -320,22 +326,17 @@ impl Reader {
         is_open
     }
 
-    fn deliver(&mut self, events: Vec<Event>) {
+    fn deliver(&self, events: Vec<Event>) {
         if events.is_empty() {
             return;
         }
         trace!(topic = %self.shared.topic, count = events.len(), "arrived");
         for event in &events {
             match event {
-                // A subscriber that replays is likely to save cursors, and this message has none (U20).
-                Event::Message { cursor: None, origin, .. }
-                    if !self.shared.is_shared() && !self.has_reported_unstored =>
-                {
-                    self.has_reported_unstored = true;
-                    warn!(topic = %self.shared.topic, %origin,
-                        "received a message that isn't stored, so it has no cursor to save and can't \
-                         be replayed; add `spill=always` to its publisher's Postgres URL, or \
-                         `durable=true` to its Redis URL");
+                Event::Message { cursor: None, origin, .. } => {
+                    if let Some(publishers) = &self.best_effort {
+                        publishers.report(origin, &self.shared.topic);
+                    }
                 }
                 Event::Message { .. } => {}
                 Event::Gap(gap) => {

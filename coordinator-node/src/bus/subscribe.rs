@@ -167,6 +167,9 @@ impl<T: Payload> IntoFuture for Subscribe<T> {
 /// }
 /// ```
 ///
+/// During a network partition, no gap arrives until the connection is back. Bypass the cache while
+/// [`Health::is_ready`](crate::Health::is_ready) is false, and give its entries a maximum age.
+///
 /// # Handling messages on the leader only
 /// Subscribe inside the term, and read with [`until_drain`](crate::Leadership::until_drain). The
 /// loop then ends when the leader should step down or loses its lease, even if messages are buffered.
