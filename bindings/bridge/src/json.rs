@@ -1,7 +1,7 @@
 //! The JSON forms of the library's types.
 
 use coordinator_node::{
-    Bytes, Cursor, Health, Incoming, MemberId, Members, MembershipHealth, ScheduleReport,
+    Bytes, Cursor, Health, Incoming, MemberId, Members, MembershipHealth, ScheduleReport, Topic,
 };
 use serde_json::{Value, json};
 
@@ -103,19 +103,29 @@ pub(crate) fn schedule(report: &ScheduleReport) -> Value {
 }
 
 pub(crate) fn incoming(incoming: Incoming<Bytes>) -> (Value, Bytes) {
-    let gap = |cause: &str, origin: Option<MemberId>, missing: Option<u64>| {
-        let origin = origin.as_ref().map(MemberId::as_str);
-        let gap = json!({"type": "gap", "cause": cause, "origin": origin, "missing": missing});
-        (gap, Bytes::new())
-    };
+    let gap =
+        |topic: Option<Topic>, cause: &str, origin: Option<MemberId>, missing: Option<u64>| {
+            // A subscription names its topic in every gap.
+            let topic = topic.as_ref().map_or("", Topic::name);
+            let origin = origin.as_ref().map(MemberId::as_str);
+            let gap = json!({
+                "type": "gap", "topic": topic, "cause": cause, "origin": origin, "missing": missing,
+            });
+            (gap, Bytes::new())
+        };
     match incoming {
         Incoming::Message(message) => {
             let origin = message.origin.as_str();
             let cursor = message.cursor.as_ref().map(Cursor::as_str);
-            (json!({"type": "message", "origin": origin, "cursor": cursor}), message.payload)
+            let topic = message.topic.name();
+            let header =
+                json!({"type": "message", "topic": topic, "origin": origin, "cursor": cursor});
+            (header, message.payload)
         }
-        Incoming::Gap(missed) => gap(&missed.cause.to_string(), missed.origin, missed.missing),
+        Incoming::Gap(missed) => {
+            gap(missed.topic, &missed.cause.to_string(), missed.origin, missed.missing)
+        }
         // Raw payloads always decode, so the frame itself is unreadable.
-        Incoming::Malformed(frame) => gap("malformed", frame.origin, None),
+        Incoming::Malformed(frame) => gap(Some(frame.topic), "malformed", frame.origin, None),
     }
 }

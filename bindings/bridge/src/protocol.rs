@@ -3,7 +3,7 @@
 //! Durations are in seconds. An optional setting that is missing or null gets the Rust library's
 //! default. `tests/docs` checks both packages against this file and `events.rs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
@@ -350,6 +350,15 @@ pub(crate) enum Source {
         topic: String,
         /// Whether `topic` names a native channel of the store.
         channel: Option<bool>,
+        start: Option<StartAt>,
+        others_only: Option<bool>,
+        capacity: Option<u32>,
+    },
+    /// The messages and gaps of several topics. The options apply to each topic.
+    Topics {
+        topics: BTreeSet<String>,
+        channel: Option<bool>,
+        /// Always rejected, with an explanation.
         start: Option<StartAt>,
         others_only: Option<bool>,
         capacity: Option<u32>,

@@ -111,7 +111,9 @@ async fn run(
         }
         Operation::Open(source) => {
             let node = match source {
-                Source::Topic { .. } | Source::Consumer { .. } => connection.soon().await?,
+                Source::Topic { .. } | Source::Topics { .. } | Source::Consumer { .. } => {
+                    connection.soon().await?
+                }
                 Source::Members | Source::Leader { .. } => connection.eventually().await?,
             };
             let stream = Box::pin(Stream::open(&node, &session.leases, source)).await?;

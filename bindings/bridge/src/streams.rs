@@ -1,9 +1,9 @@
 //! Subscriptions and watches. The host pulls their items, so a slow reader gets backpressure.
 
 use coordinator_node::core::check_name;
-use coordinator_node::{Bytes, Cursor, ElectionConfig, Node, Start, Topic};
-use futures_util::StreamExt as _;
-use futures_util::stream::{BoxStream, Fuse, iter, unfold};
+use coordinator_node::{Bytes, Cursor, ElectionConfig, Node, Start, Subscribe, Topic};
+use futures_util::stream::{BoxStream, Fuse, SelectAll, iter, unfold};
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -15,6 +15,11 @@ use crate::leases::{HeldLease, Leases};
 use crate::protocol::{Source, StartAt};
 
 const MAX_BATCH: usize = 128;
+/// How many of a list's topics to subscribe to at once. Each has its own timeout, which a long list
+/// would exceed if they all started together.
+const MAX_SUBSCRIBING: usize = 64;
+const LIST_WITH_START: &str = "a list of topics can't have a start position, because a cursor \
+     belongs to one topic; subscribe to each topic separately to replay its messages";
 
 /// A description and a payload, which is empty unless the item is a message.
 type Item = (Value, Bytes);
@@ -40,14 +45,22 @@ impl Stream {
                     Some(StartAt::Oldest) => Start::Oldest,
                     Some(StartAt::After(cursor)) => Start::After(Cursor::new(cursor)),
                 };
-                let mut request = node.bus().subscribe(&topic(name, channel)).start(start);
-                if others_only == Some(true) {
-                    request = request.others_only();
+                let request = subscribe(node, &topic(name, channel), others_only, capacity);
+                request.start(start).await?.map(json::incoming).boxed()
+            }
+            Source::Topics { topics, channel, start, others_only, capacity } => {
+                if start.is_some() {
+                    return Err(Error::new(Kind::Invalid, LIST_WITH_START));
                 }
-                if let Some(capacity) = capacity {
-                    request = request.capacity(capacity as usize);
+                if topics.is_empty() {
+                    return Err(Error::new(Kind::Invalid, "the list of topics is empty"));
                 }
-                request.await?.map(json::incoming).boxed()
+                let requests = iter(topics).map(|name| {
+                    subscribe(node, &topic(name, channel), others_only, capacity).into_future()
+                });
+                let subscriptions: SelectAll<_> =
+                    requests.buffer_unordered(MAX_SUBSCRIBING).try_collect().await?;
+                subscriptions.map(json::incoming).boxed()
             }
             Source::Consumer { lease, topic } => {
                 let shard = leases.get(lease)?;
@@ -101,6 +114,22 @@ impl Stream {
 
 pub(crate) fn topic(name: String, channel: Option<bool>) -> Topic {
     if channel == Some(true) { Topic::channel_named(name) } else { Topic::named(name) }
+}
+
+fn subscribe(
+    node: &Node,
+    topic: &Topic,
+    others_only: Option<bool>,
+    capacity: Option<u32>,
+) -> Subscribe<Bytes> {
+    let mut request = node.bus().subscribe(topic);
+    if others_only == Some(true) {
+        request = request.others_only();
+    }
+    if let Some(capacity) = capacity {
+        request = request.capacity(capacity as usize);
+    }
+    request
 }
 
 fn members(node: &Node) -> BoxStream<'static, Item> {

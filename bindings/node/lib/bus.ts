@@ -2,11 +2,13 @@ import { types } from 'node:util'
 
 import { expect } from './arguments.js'
 
-type Header = Pick<Message, 'type' | 'origin' | 'cursor'>
+type Header = Pick<Message, 'type' | 'topic' | 'origin' | 'cursor'>
 
 /** A message from a subscription. */
 export class Message {
   readonly type = 'message'
+  /** The topic or channel that it was published to. */
+  readonly topic: string
   /** The published bytes. */
   readonly payload: Buffer
   /** The publisher's member ID. */
@@ -15,7 +17,8 @@ export class Message {
   readonly cursor: string | null
 
   /** @internal */
-  constructor({ origin, cursor }: Header, payload: Buffer) {
+  constructor({ topic, origin, cursor }: Header, payload: Buffer) {
+    this.topic = topic
     this.payload = payload
     this.origin = origin
     this.cursor = cursor
@@ -35,6 +38,8 @@ export class Message {
 /** Messages may have been lost. Reload any state that depends on them. */
 export interface Gap {
   readonly type: 'gap'
+  /** The topic or channel whose messages are missing. */
+  readonly topic: string
   /** What happened, such as a disconnect or a full buffer. */
   readonly cause: string
   /** The member whose messages are missing, if known. */

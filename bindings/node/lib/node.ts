@@ -267,12 +267,23 @@ export class Node implements AsyncDisposable {
 
   /**
    * Subscribes to a topic. Once this resolves, each message is delivered or reported in a gap.
+   * Pass an array to merge several topics into one stream, which can't have a `start`.
    *
    * The stream outlasts any lease. In a leader's work, pass it to `Lease.untilDrain`.
    */
-  async subscribe(topic: string, options?: SubscribeOptions): Promise<Stream<Message | Gap>> {
-    const source = { topic: args.text(topic, 'topic'), ...convert(SUBSCRIBE, options) }
-    return new Stream(this.#bridge, { topic: source }, options?.signal, decodeIncoming).opened()
+  async subscribe(
+    topic: string | readonly string[],
+    options?: SubscribeOptions,
+  ): Promise<Stream<Message | Gap>> {
+    const names: unknown[] = Array.isArray(topic) ? Array.from(topic) : [topic]
+    const isValid = names.every(name => typeof name === 'string')
+    args.expect(isValid, 'topic', 'a string or an array of strings')
+    const settings = convert(SUBSCRIBE, options)
+    const source =
+      typeof topic === 'string'
+        ? { topic: { topic, ...settings } }
+        : { topics: { topics: names, ...settings } }
+    return new Stream(this.#bridge, source, options?.signal, decodeIncoming).opened()
   }
 
   /** Returns the members that this node currently knows of. */

@@ -250,6 +250,6 @@ export interface SubscribeOptions extends PublishOptions, WatchOptions {
   start?: 'oldest' | { after: string }
   /** Skips this node's own messages. */
   othersOnly?: boolean
-  /** How many messages to buffer before reporting a gap. Defaults to as many as fit in 8 MiB. */
+  /** How many messages to buffer per topic before a gap. Defaults to as many as fit in 8 MiB. */
   capacity?: number
 }

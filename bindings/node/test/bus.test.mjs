@@ -40,6 +40,38 @@ test('othersOnly skips messages from the same node', async t => {
   assert.equal((await next(messages)).text, 'other')
 })
 
+test('a list of topics is merged, and each message names its topic', async t => {
+  const [a, b] = [await t.connect(), await t.connect()]
+  const messages = await a.subscribe(['x', 'y', 'x'], { othersOnly: true })
+  await a.publish('x', 'own')
+  await b.publish('z', 'elsewhere')
+  for (const [text, topic] of [...'xxyx'].entries()) {
+    await b.publish(topic, `${text}`)
+    const message = await next(messages)
+    assert.deepEqual([message.topic, message.text], [topic, `${text}`])
+  }
+  await a.close()
+  assert.ok((await messages.next()).done)
+})
+
+test('a gap in a list names its topic', async t => {
+  const node = await t.connect()
+  const messages = await node.subscribe(['quiet', 'busy'], { capacity: 2 })
+  for (let i = 0; i < 50; i++) await node.publish('busy', 'x')
+  assert.equal((await next(messages, it => it.type === 'gap')).topic, 'busy')
+})
+
+test('a list of channels receives each NOTIFY', stores.POSTGRES, async t => {
+  const { admin, schema } = await stores.usePostgres(t)
+  const node = await t.connect()
+  const channels = [`${schema}_a`, `${schema}_b`]
+  const messages = await node.subscribe(channels, { channel: true })
+  for (const channel of channels) {
+    await admin.query(`select pg_notify('${channel}', '')`)
+    assert.equal((await next(messages)).topic, channel)
+  }
+})
+
 test('a slow subscriber receives a gap', async t => {
   const node = await t.connect()
   const messages = await node.subscribe('t', { capacity: 2 })

@@ -63,6 +63,9 @@ test('asynchronous methods reject bad arguments instead of throwing', async t =>
     [() => node.semaphore('a', 0), /limit/],
     [() => node.semaphore('a', 1e6), /limit/],
     [() => node.publish('t', { a: 1 }), /payload/],
+    [() => node.subscribe([]), /empty/],
+    [() => node.subscribe(['t', 1]), /topic must be a string or an array of strings/],
+    [() => node.subscribe(['t'], { start: 'oldest' }), /list of topics can't have a start/],
     [() => node.subscribe('t', { start: { after: null } }), /start/],
     [() => node.subscribe('t', { start: 'oldest' }), /`start` option requires a durable bus; omit/],
   ]) {

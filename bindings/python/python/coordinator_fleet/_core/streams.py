@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Generic, TypeVar
 
 from .errors import Invalid
@@ -88,9 +88,13 @@ def leader(name: str, voters: Voters | None, **options: object) -> Source[Leader
     return encode("open", leader=watch), _leader
 
 
-def topic(name: str, after: str | None, oldest: bool, **options: object) -> Source[Message | Gap]:
+def topic(
+    name: str | Iterable[str], after: str | None, oldest: bool, **options: object
+) -> Source[Message | Gap]:
     """Describe a subscription. A cursor takes precedence over `oldest`."""
     start = {"after": after} if after is not None else "oldest" if oldest else None
+    if isinstance(name, Iterable) and not isinstance(name, str | bytes):
+        return encode("open", topics={"topics": list(name), "start": start, **options}), _incoming
     return encode("open", topic={"topic": name, "start": start, **options}), _incoming
 
 
@@ -113,6 +117,10 @@ def _leader(term: Fields | None, _: bytes) -> Leader | None:
 
 
 def _incoming(item: Fields, payload: bytes) -> Message | Gap:
+    incoming: Message | Gap
     if item["type"] == "gap":
-        return Gap(item["cause"], item["origin"], item["missing"])
-    return Message(payload, item["origin"], item["cursor"])
+        incoming = Gap(item["cause"], item["origin"], item["missing"])
+    else:
+        incoming = Message(payload, item["origin"], item["cursor"])
+    incoming.topic = item["topic"]
+    return incoming

@@ -24,12 +24,17 @@ class Leader(NamedTuple):
     token: int
 
 
-class Message(NamedTuple):
-    """A message from the member `origin`. Only a durable bus sets `cursor`."""
-
+# `topic` isn't one of a message's or gap's tuple fields, so that programs can still unpack three.
+class _MessageFields(NamedTuple):
     payload: bytes
     origin: str
     cursor: str | None
+
+
+class Message(_MessageFields):
+    """A message on `topic` from the member `origin`. Only a durable bus sets `cursor`."""
+
+    topic: str = ""
 
     @property
     def text(self) -> str:
@@ -41,15 +46,19 @@ class Message(NamedTuple):
         return json.loads(self.payload)
 
 
-class Gap(NamedTuple):
-    """Messages may have been lost, so reload any state that depends on them.
+class _GapFields(NamedTuple):
+    cause: str
+    origin: str | None
+    missing: int | None
+
+
+class Gap(_GapFields):
+    """Messages on `topic` may have been lost, so reload any state that depends on them.
 
     `origin` is their publisher and `missing` is their number, if known.
     """
 
-    cause: str
-    origin: str | None
-    missing: int | None
+    topic: str = ""
 
 
 class Failure(NamedTuple):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from .._core import queries, streams
@@ -104,7 +104,7 @@ class Node(
 
     def subscribe(
         self,
-        topic: str,
+        topic: str | Iterable[str],
         *,
         after: str | None = None,
         oldest: bool = False,
@@ -117,12 +117,14 @@ class Node(
         The stream outlasts any lease. In a leader's work, pass it to `Lease.until_drain`.
 
         Args:
-            topic: The topic's name within the group.
+            topic: The topic's name within the group, or a list of names to merge into one stream.
+                A list can't be combined with `after` or `oldest`.
             after: Resumes after the message with this cursor. Requires a durable bus.
             oldest: Whether to replay all stored messages if `after` is `None`. Requires a durable
                 bus.
             others_only: Whether to skip this node's own messages.
-            capacity: How many unread messages to buffer. Defaults to as many as fit in 8 MiB.
+            capacity: How many unread messages to buffer for each topic. Defaults to as many as fit
+                in 8 MiB.
             channel: Whether the topic names a native channel of the store.
         """
         source = streams.topic(
