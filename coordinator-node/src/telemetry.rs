@@ -78,34 +78,41 @@ metrics! {
     SWAP_SECONDS = "coordinator_swap_seconds", Histogram, ["keyspace"], "Time to store a plan.";
 }
 
-#[cfg(feature = "metrics")]
-fn owned_labels(labels: &[(&'static str, &str)]) -> Vec<metrics::Label> {
-    labels.iter().map(|(name, value)| metrics::Label::new(*name, (*value).to_owned())).collect()
+/// Updates a metric in every supported version of the facade. Each version has its own recorder, and
+/// only the application knows which of them it has installed.
+macro_rules! record {
+    ($kind:ident, $update:ident, $metric:expr, $value:expr, $labels:expr) => {
+        #[cfg(feature = "metrics")]
+        {
+            record!(in metrics: $kind, $update, $metric, $value, $labels);
+            record!(in metrics_025: $kind, $update, $metric, $value, $labels);
+        }
+        #[cfg(not(feature = "metrics"))]
+        let _ = ($metric, $value, $labels);
+    };
+    (in $facade:ident: $kind:ident, $update:ident, $metric:expr, $value:expr, $labels:expr) => {
+        let owned: Vec<_> = $labels
+            .iter()
+            .map(|(name, value)| $facade::Label::new(*name, (*value).to_owned()))
+            .collect();
+        $facade::$kind!($metric.name, owned).$update($value);
+    };
 }
 
 /// Adds to a counter.
 pub(crate) fn count(metric: Metric, amount: u64, labels: &[(&'static str, &str)]) {
     debug_assert!(matches!(metric.kind, MetricKind::Counter));
-    #[cfg(feature = "metrics")]
-    metrics::counter!(metric.name, owned_labels(labels)).increment(amount);
-    #[cfg(not(feature = "metrics"))]
-    let _ = (metric, amount, labels);
+    record!(counter, increment, metric, amount, labels);
 }
 
 /// Sets a gauge.
 pub(crate) fn gauge(metric: Metric, value: f64, labels: &[(&'static str, &str)]) {
     debug_assert!(matches!(metric.kind, MetricKind::Gauge));
-    #[cfg(feature = "metrics")]
-    metrics::gauge!(metric.name, owned_labels(labels)).set(value);
-    #[cfg(not(feature = "metrics"))]
-    let _ = (metric, value, labels);
+    record!(gauge, set, metric, value, labels);
 }
 
 /// Records a value in a histogram.
 pub(crate) fn observe(metric: Metric, value: f64, labels: &[(&'static str, &str)]) {
     debug_assert!(matches!(metric.kind, MetricKind::Histogram));
-    #[cfg(feature = "metrics")]
-    metrics::histogram!(metric.name, owned_labels(labels)).record(value);
-    #[cfg(not(feature = "metrics"))]
-    let _ = (metric, value, labels);
+    record!(histogram, record, metric, value, labels);
 }

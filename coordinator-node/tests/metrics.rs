@@ -168,3 +168,32 @@ async fn every_metric_is_recorded_with_its_declared_labels() {
     let undeclared = seen.labels.keys().filter(|name| !declared.contains(name.as_str()));
     assert_eq!(undeclared.collect::<Vec<_>>(), Vec::<&String>::new());
 }
+
+#[tokio::test(start_paused = true)]
+async fn recorders_for_metrics_0_24_and_0_25_receive_the_same_values() {
+    // The two versions have no types in common.
+    macro_rules! describe {
+        ($recorder:expr, $util:ident) => {{
+            let metrics = $recorder.snapshotter().snapshot().into_vec().into_iter();
+            let lines = metrics.map(|(key, _, _, mut value)| {
+                // A snapshot doesn't list the samples in order.
+                if let $util::debugging::DebugValue::Histogram(samples) = &mut value {
+                    samples.sort();
+                }
+                format!("{} {value:?}", key.key())
+            });
+            lines.collect::<BTreeSet<String>>()
+        }};
+    }
+    let old = DebuggingRecorder::new();
+    let new = metrics_util_021::debugging::DebuggingRecorder::new();
+    let _old = metrics::set_default_local_recorder(&old);
+    let _new = metrics_025::set_default_local_recorder(&new);
+    exercise_all(&MemoryStore::new(), || ()).await;
+
+    let expected = describe!(old, metrics_util);
+    for kind in ["Counter", "Gauge", "Histogram"] {
+        assert!(expected.iter().any(|line| line.contains(kind)), "no {kind} in {expected:#?}");
+    }
+    assert_eq!(describe!(new, metrics_util_021), expected);
+}

@@ -36,12 +36,18 @@ fn pins_in(metadata: &str) -> BTreeSet<String> {
             && !rest.starts_with(r#","kind":"dev""#)
         {
             let version = oldest(requirement);
-            pins.insert(format!(
-                "{name} = {{ version = \"={version}\", default-features = false }}\n"
-            ));
+            let key = renamed(rest).unwrap_or(name);
+            let fields = format!(r#"package = "{name}", version = "={version}""#);
+            pins.insert(format!("{key} = {{ {fields}, default-features = false }}\n"));
         }
     }
     pins
+}
+
+/// Returns a dependency's name in the manifest, if that differs from its package's.
+fn renamed(fields: &str) -> Option<&str> {
+    let (_, value) = fields.split_once(r#""rename":"#)?;
+    Some(value.strip_prefix('"')?.split_once('"')?.0)
 }
 
 fn oldest(requirement: &str) -> String {
@@ -67,6 +73,7 @@ mod tests {
         let pins = pins(&process::root()).unwrap();
         let has = |name| pins.lines().any(|it| it.split(' ').next() == Some(name));
         assert!(["kube", "rusqlite", "tokio"].into_iter().all(has), "{pins}");
+        assert!(has("metrics") && has("metrics-025"), "{pins}");
         assert!(!["clap", "coordinator-core", "proptest"].into_iter().any(has));
     }
 }

@@ -86,6 +86,7 @@ pub(super) fn check(outside: &Outside) -> Result<(), Error> {
         };
         report(host, result);
     }
+    report("the newest metrics exporter", reaches_the_exporter(outside));
     report("README", is_quoted(outside, &readme, &quick_start));
     match failures {
         0 => Ok(()),
@@ -147,6 +148,22 @@ fn intrusions(before: &Features, after: &Features) -> Vec<String> {
         added.map(move |feature| format!("{name}/{feature}"))
     });
     added.collect()
+}
+
+/// Checks that we record to the version of `metrics` that the newest exporter reads. Otherwise, a new
+/// application gets no metrics and no error.
+fn reaches_the_exporter(outside: &Outside) -> Result<(), Error> {
+    let facades = |package: &str| -> Result<BTreeSet<String>, Error> {
+        let tree = ["tree", "--quiet", "--prefix=none", "--depth=1", "--package", package];
+        let tree = output(&mut outside.cargo("metrics-newest", &tree))?;
+        Ok(tree.lines().filter(|it| it.starts_with("metrics v")).map(str::to_owned).collect())
+    };
+    let (ours, theirs) = (facades("coordinator-node")?, facades("metrics-exporter-prometheus")?);
+    if ours.is_disjoint(&theirs) {
+        let problem = format!("it uses {theirs:?}, but coordinator-node only records to {ours:?}");
+        return Err(Error::Unexpected(problem));
+    }
+    Ok(())
 }
 
 /// Checks that the host which runs the README's fenced write still matches the README.
