@@ -115,8 +115,8 @@
 //! Postgres has one notification queue per server. If the queue fills up, best-effort publishing
 //! fails, as do vote-based elections that use best-effort messages. Everything else falls back to
 //! polling: every 5 s for leases, three times per TTL for members and shards, and every second for
-//! durable messages. Lease, member and shard notifications stop once the queue is 90% full, so a
-//! crash may then go unnoticed until the TTL expires.
+//! durable messages, or less often with thousands of topics. Lease, member and shard notifications
+//! stop once the queue is 90% full, so a crash may then go unnoticed until the TTL expires.
 //!
 //! ## Data loss
 //!

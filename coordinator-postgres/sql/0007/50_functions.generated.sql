@@ -139,6 +139,64 @@ begin
     raise exception '%', problem using errcode = code, detail = problem;
 end $$;
 
+create function {schema}.log_poll(
+    wanted uuid[], after_xids xid8[], after_ids bigint[], floor_ids bigint[]
+)
+returns table (identity text, snapshot text, ready bigint[], held_back bigint[])
+language plpgsql volatile set enable_seqscan = off set jit = off
+set plan_cache_mode = force_generic_plan as $$
+declare
+    -- A snapshot that is older than the query's only holds rows back until the next poll.
+    taken constant pg_snapshot := pg_current_snapshot();
+    horizon constant xid8 := pg_snapshot_xmin(taken);
+begin
+    return query
+        select {schema}.log_identity(), taken::text,
+            array_agg(one.place) filter (where next.xid < horizon or floor.id is not null),
+            array_agg(one.place) filter (where next.xid >= horizon)
+        from (
+            -- Probing in index order is about 30% cheaper.
+            select * from unnest(wanted, after_xids, after_ids, floor_ids)
+                with ordinality as given (topic, xid, id, floor_id, place)
+            order by given.topic
+        ) as one
+        left join lateral (
+            select log.xid from {schema}.log
+            where log.topic = one.topic and (log.xid, log.id) > (one.xid, one.id)
+            order by log.xid, log.id limit 1
+        ) as next on true
+        left join lateral (
+            select known.id from {schema}.log_floor as known
+            where known.topic = one.topic and (known.xid, known.id) > (one.xid, one.id)
+                and known.id <> one.floor_id
+            limit 1
+        ) as floor on true;
+end $$;
+
+create function {schema}.log_poll_numbers(wanted uuid[], after bigint[])
+returns table (identity text, snapshot text, ready bigint[], held_back bigint[])
+language plpgsql volatile set enable_seqscan = off set jit = off
+set plan_cache_mode = force_generic_plan as $$
+declare
+    taken constant pg_snapshot := pg_current_snapshot();
+    horizon constant xid8 := pg_snapshot_xmin(taken);
+begin
+    return query
+        select {schema}.log_identity(), taken::text, array_agg(one.place), null::bigint[]
+        from (
+            select * from unnest(wanted, after) with ordinality as given (topic, last_read, place)
+            order by given.topic
+        ) as one
+        left join lateral (
+            select known.last, known.scanned from {schema}.log_counter as known
+            where known.topic = one.topic limit 1
+        ) as counter on true
+        where counter.last > one.last_read or (
+            select true from {schema}.log where log.topic = one.topic and log.number is null
+                and log.xid >= least(coalesce(counter.scanned, '0'), horizon)
+            order by log.xid, log.id limit 1);
+end $$;
+
 create function {schema}.log_resume(
     wanted uuid[], after_xid xid8, after_id bigint, stored_at bigint, since bigint
 )

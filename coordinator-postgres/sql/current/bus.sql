@@ -256,6 +256,70 @@ begin
         order by sized.number, sized.topic;
 end $$;
 
+-- Finds the topics for which `log_read` has something to report, so that a process polls all of its
+-- topics at once (U13). Each topic has its own position, and the row ID of the last floor that its
+-- reader knows. The results are places in `wanted`: `ready` for a deliverable row or a new floor,
+-- and `held_back` for a row that waits for an older transaction.
+create or replace function {schema}.log_poll(
+    wanted uuid[], after_xids xid8[], after_ids bigint[], floor_ids bigint[]
+)
+returns table (identity text, snapshot text, ready bigint[], held_back bigint[])
+language plpgsql volatile set enable_seqscan = off set jit = off
+set plan_cache_mode = force_generic_plan as $$
+declare
+    -- A snapshot that is older than the query's only holds rows back until the next poll.
+    taken constant pg_snapshot := pg_current_snapshot();
+    horizon constant xid8 := pg_snapshot_xmin(taken);
+begin
+    return query
+        select {schema}.log_identity(), taken::text,
+            array_agg(one.place) filter (where next.xid < horizon or floor.id is not null),
+            array_agg(one.place) filter (where next.xid >= horizon)
+        from (
+            -- Probing in index order is about 30% cheaper.
+            select * from unnest(wanted, after_xids, after_ids, floor_ids)
+                with ordinality as given (topic, xid, id, floor_id, place)
+            order by given.topic
+        ) as one
+        left join lateral (
+            select log.xid from {schema}.log
+            where log.topic = one.topic and (log.xid, log.id) > (one.xid, one.id)
+            order by log.xid, log.id limit 1
+        ) as next on true
+        left join lateral (
+            select known.id from {schema}.log_floor as known
+            where known.topic = one.topic and (known.xid, known.id) > (one.xid, one.id)
+                and known.id <> one.floor_id
+            limit 1
+        ) as floor on true;
+end $$;
+
+-- The counter mode version of `log_poll`. A topic is ready if it has unnumbered rows, or if its
+-- counter has advanced, whether or not those rows still exist. Nothing is ever held back.
+create or replace function {schema}.log_poll_numbers(wanted uuid[], after bigint[])
+returns table (identity text, snapshot text, ready bigint[], held_back bigint[])
+language plpgsql volatile set enable_seqscan = off set jit = off
+set plan_cache_mode = force_generic_plan as $$
+declare
+    taken constant pg_snapshot := pg_current_snapshot();
+    horizon constant xid8 := pg_snapshot_xmin(taken);
+begin
+    return query
+        select {schema}.log_identity(), taken::text, array_agg(one.place), null::bigint[]
+        from (
+            select * from unnest(wanted, after) with ordinality as given (topic, last_read, place)
+            order by given.topic
+        ) as one
+        left join lateral (
+            select known.last, known.scanned from {schema}.log_counter as known
+            where known.topic = one.topic limit 1
+        ) as counter on true
+        where counter.last > one.last_read or (
+            select true from {schema}.log where log.topic = one.topic and log.number is null
+                and log.xid >= least(coalesce(counter.scanned, '0'), horizon)
+            order by log.xid, log.id limit 1);
+end $$;
+
 -- Advances each topic's number in `after` past the deleted messages that directly follow it (U14).
 -- This looks at the remaining rows, because a cleanup in watermark mode can leave some below the
 -- floor's number. The lock timeout keeps it from blocking heartbeats on the same session.

@@ -3,9 +3,11 @@
 mod batch;
 mod cursor;
 mod feed;
+mod poller;
 mod position;
 mod read_state;
 mod reads;
+mod stall;
 mod statements;
 
 use std::sync::Arc;
@@ -26,9 +28,11 @@ use crate::store_error::{StoreError, milliseconds, unsigned};
 use batch::Floors;
 use cursor::LogIdentity;
 pub(super) use feed::LogFeed;
+use poller::Poller;
 use position::LogTopics;
 pub(super) use read_state::ReadState;
 use reads::ReadCache;
+use stall::StallDetector;
 
 /// Returns the notification subject that announces the log's first use.
 pub(super) fn first_use_subject() -> String {
@@ -57,13 +61,22 @@ pub(super) struct Log {
     pool: Arc<Pool>,
     cursors: Cursors,
     reads: Mutex<ReadCache>,
+    poller: Arc<Poller>,
+    stall_detector: Mutex<StallDetector>,
     /// The runtime that runs all reads, because subscribers on different runtimes can share a read.
     runtime: Handle,
 }
 
 impl Log {
     pub(super) fn new(pool: Arc<Pool>, cursors: Cursors, runtime: Handle) -> Self {
-        Self { pool, cursors, reads: Mutex::default(), runtime }
+        Self {
+            pool,
+            cursors,
+            reads: Mutex::default(),
+            poller: Arc::default(),
+            stall_detector: Mutex::default(),
+            runtime,
+        }
     }
 
     /// Returns a subscription's initial state.

@@ -33,8 +33,8 @@ pub(super) enum CursorError {
     Invalid { text: String },
     #[error(
         "the cursor was created in {given:?} mode, but this process uses {ours:?}; use the \
-         same `cursors` setting in all processes, and subscribe from `Start::Oldest` or \
-         `Start::Now` after changing it"
+         same `cursors` setting in all processes, and after changing it, discard saved cursors \
+         with `coordinator checkpoint reset`, or subscribe from `Start::Oldest` or `Start::Now`"
     )]
     OtherKind { given: Cursors, ours: Cursors },
     #[error(
@@ -144,6 +144,7 @@ mod tests {
         let cursor = write(LogIdentity(1), 0, &position, &log_topics());
         let error = read(&cursor, Cursors::Counter, &log_topics()).unwrap_err();
         assert!(matches!(error, CursorError::OtherKind { .. }));
+        assert!(error.to_string().contains("`coordinator checkpoint reset`"), "{error}");
         let cursor = write(LogIdentity(1), 0, &LogPosition::Numbers(vec![1, 2]), &log_topics());
         let others = LogTopics::new(&[Topic::new("a"), Topic::new("c")]);
         let error = read(&cursor, Cursors::Counter, &others).unwrap_err();

@@ -5,14 +5,12 @@ mod polling;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use coordinator_backend_kit::NotificationWaiter;
 use coordinator_core::relay::Repeats;
 use coordinator_core::{Feed, FeedEvent, Gap, GapCause, Topic, async_trait};
 use futures_util::future::select_all;
 use tokio::task::JoinHandle;
-use tokio::time::sleep_until;
 
 use super::Log;
 use super::batch::{Floor, LogBatch, LogRow};
@@ -26,10 +24,7 @@ use crate::bus::publisher::topic_id;
 use crate::connections::Connections;
 use crate::notifier::NotificationKind;
 use crate::store_error::StoreError;
-use polling::{PendingRows, PollSchedule, StallDetector};
-
-/// How often the log is polled even without notifications (U13).
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+use polling::{PendingRows, PollSchedule};
 
 /// A subscription to the log.
 pub(in crate::bus) struct LogFeed {
@@ -41,7 +36,6 @@ pub(in crate::bus) struct LogFeed {
     ready: VecDeque<FeedEvent>,
     next: NextStep,
     schedule: PollSchedule,
-    stall_detector: StallDetector,
     notifications: Vec<NotificationWaiter>,
     /// Receives best-effort messages and the listener's disconnect and reconnect events.
     live: LiveFeed,
@@ -49,7 +43,7 @@ pub(in crate::bus) struct LogFeed {
 
 /// The feed's next step.
 enum NextStep {
-    /// Poll on the next notification or timer tick.
+    /// Read on the next notification, or when the schedule says so.
     Poll,
     Batch(PendingRead),
     /// Find where to resume in a new log (U15).
@@ -62,14 +56,16 @@ impl LogFeed {
         let topics: Vec<Topic> = state.log_topics.topics.values().cloned().collect();
         Self {
             notifications: Self::subscribe(&live.connections, &topics),
+            schedule: PollSchedule::starting_now(
+                log.clone(),
+                live.connections.listener().is_some(),
+            ),
             log,
             state,
             repeats: Repeats::default(),
             reported_log: None,
             ready: VecDeque::new(),
             next: NextStep::Poll,
-            schedule: PollSchedule::starting_now(live.connections.listener().is_some()),
-            stall_detector: StallDetector::default(),
             live,
         }
     }
@@ -100,10 +96,12 @@ impl LogFeed {
         match &mut self.next {
             NextStep::Poll => {
                 tokio::select! {
+                    // The read covers a pending notification, so consume that first.
+                    biased;
                     () = Self::any_notified(&mut self.notifications) => {}
-                    () = sleep_until(self.schedule.next_poll()) => {}
+                    () = self.schedule.until_due() => {}
                 }
-                let needs_numbering = self.schedule.take_needs_numbering();
+                let needs_numbering = self.schedule.begin_read();
                 self.next = NextStep::Batch(self.log.read(&self.state, needs_numbering));
             }
             NextStep::Batch(read) => {
@@ -122,7 +120,6 @@ impl LogFeed {
                     Ok(state) => {
                         self.state = state;
                         self.reported_log = None;
-                        self.schedule.poll_now();
                     }
                     Err(error) => self.failed(&error),
                 }
@@ -132,7 +129,7 @@ impl LogFeed {
 
     fn failed(&mut self, error: &StoreError) {
         tracing::debug!(%error, "cannot read the message log");
-        self.schedule.failed();
+        self.schedule.failed(&self.state);
     }
 
     fn process_batch(&mut self, batch: &LogBatch, is_shared: bool) {
@@ -161,13 +158,12 @@ impl LogFeed {
         };
         let is_full = batch.rows.len() >= usize::try_from(MAX_ROWS).unwrap_or(usize::MAX)
             || batch.bytes >= usize::try_from(MAX_BYTES).unwrap_or(usize::MAX);
-        let is_held_back = pending == PendingRows::HeldBack;
-        let has_advanced = !batch.rows.is_empty();
-        self.stall_detector.observe(&self.log, batch.snapshot.xmin(), is_held_back);
-        if is_full || is_shared {
-            self.schedule.poll_now();
-        } else {
-            self.schedule.polled(pending, has_advanced);
+        if pending == PendingRows::HeldBack {
+            self.log.held_back_by(batch.snapshot.xmin());
+        }
+        // Otherwise, there may be more rows, and the next read follows immediately.
+        if !is_full && !is_shared {
+            self.schedule.caught_up(&self.state, pending, !batch.rows.is_empty());
         }
     }
 

@@ -172,7 +172,11 @@ impl Log {
         Ok(self.row(BLOCKER, &[]).await?.try_get(0)?)
     }
 
-    async fn row(&self, statement: &str, params: &[&dyn PortableParam]) -> Result<Row, StoreError> {
+    pub(super) async fn row(
+        &self,
+        statement: &str,
+        params: &[&dyn PortableParam],
+    ) -> Result<Row, StoreError> {
         let rows = self.pool.rows(statement, params).await?;
         rows.into_iter().next().ok_or_else(no_rows)
     }

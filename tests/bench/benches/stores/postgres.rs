@@ -14,6 +14,7 @@ mod locks;
 mod pooler;
 mod shards;
 mod throughput;
+mod topics;
 
 use std::time::Duration;
 
@@ -89,6 +90,11 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("bus/20kb", |bench| Box::pin(latency::large(bench))),
     ("durable/packed", |bench| Box::pin(durable::packed(bench))),
     ("durable/writers", |bench| Box::pin(durable::writers(bench))),
+    ("topics/best-effort", |bench| Box::pin(topics::direct(bench, topics::BEST_EFFORT))),
+    ("topics/watermark", |bench| Box::pin(topics::direct(bench, topics::WATERMARK))),
+    ("topics/counter", |bench| Box::pin(topics::direct(bench, topics::COUNTER))),
+    ("topics/pooled-watermark", |bench| Box::pin(topics::pooled(bench, topics::WATERMARK))),
+    ("topics/pooled-counter", |bench| Box::pin(topics::pooled(bench, topics::COUNTER))),
     ("host", |bench| Box::pin(host::measure(bench))),
     ("leases/free", |bench| Box::pin(locks::free(bench))),
     ("leases/new", |bench| Box::pin(locks::new_names(bench))),

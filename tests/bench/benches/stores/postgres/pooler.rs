@@ -25,7 +25,7 @@ const MEMBERS: usize = 3;
 /// Long enough for polling to reach its idle rate.
 const SETTLE: Duration = Duration::from_secs(10);
 const IDLE_PERIOD: Duration = Duration::from_secs(20);
-const STATEMENTS: &str = "SELECT coalesce(sum(calls), 0)::float8 FROM pg_stat_statements \
+pub(super) const STATEMENTS: &str = "SELECT coalesce(sum(calls), 0)::float8 FROM pg_stat_statements \
     WHERE toplevel AND userid = $1::text::regrole";
 
 /// Measures waits for contended locks.
@@ -119,7 +119,7 @@ pub(super) async fn idle(bench: &Bench) -> Result<Vec<Figure>> {
     Ok(vec![figure])
 }
 
-async fn start_pooler(url: &str) -> Result<PgBouncer> {
+pub(super) async fn start_pooler(url: &str) -> Result<PgBouncer> {
     let pooler = PgBouncer::start(url, Pooling::Transaction, &[]).await?;
     pooler.context("cannot find PgBouncer; see TESTING.md")
 }

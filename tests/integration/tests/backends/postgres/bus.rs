@@ -6,6 +6,7 @@ mod disconnects;
 mod failovers;
 mod from_sql;
 mod gaps;
+mod idle_topics;
 mod kit;
 mod load;
 mod mixed;

@@ -1,0 +1,112 @@
+//! One statement polls all of a process's idle topics (U13, P31).
+//!
+//! Nothing here sends a notification, so only that poll can wake a feed.
+
+use coordinator_core::{FeedEvent, GapCause, Start};
+use coordinator_harness::{PgBouncer, Pooling, Postgres, Schema};
+use coordinator_postgres::{Cursors, PostgresBackend, Spill};
+use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt as _};
+use tokio::time::timeout;
+
+use super::kit::{Kit, MODES, bus_of, subscribe, text};
+use crate::postgres::waits::{LONG, until};
+
+const TOPICS: usize = 40;
+
+/// Stores a message on each of the first `count` topics.
+fn store(count: usize, payload: &str) -> String {
+    format!(
+        "insert into {{schema}}.log (topic, name, origin, instance, stream, sequence, age, payload) \
+         select {{schema}}.topic_id(name), name, 'job', gen_random_uuid(), 1, 1, 0, '{payload}' \
+         from generate_series(0, {count} - 1) as n, convert_to('topic-' || n, 'UTF8') as name"
+    )
+}
+
+/// Deletes every message. The floors are then ahead of a feed that starts with the oldest message.
+const EXPIRE: &str = "select {schema}.log_number(array(select {schema}.log_topics())); \
+    select {schema}.log_clean(1, -1000, true)";
+
+async fn only_changed_topics_are_read(cursors: Cursors, is_pooled: bool) {
+    let Some(server) = Postgres::start(&[("log_statement", "all")]).await.unwrap() else { return };
+    let kit = Kit::at(Schema::at(server.url()), |config| {
+        config.spill(Spill::Always).cursors(cursors).cleanup(false)
+    });
+    let mut config = kit.config.clone();
+    let _pooler = if is_pooled {
+        let pooler = PgBouncer::start(&server.url(), Pooling::Transaction, &[]).await;
+        let Some(pooler) = pooler.unwrap() else { return };
+        config.url = pooler.url();
+        Some(pooler)
+    } else {
+        None
+    };
+    let bus = bus_of(PostgresBackend::connect(config).await.unwrap());
+    let client = kit.client().await;
+    let run = async |statements: &str| client.batch_execute(&kit.sql(statements)).await.unwrap();
+    let count = |function: &str| server.log().matches(function).count();
+    let reads = || count("beacon, payload from");
+    run(&format!("{}; {EXPIRE}", store(TOPICS, "expired"))).await;
+
+    let mut feeds = Vec::new();
+    for number in 0..TOPICS {
+        let feed = subscribe(&bus, &format!("topic-{number}"), Start::Oldest).await;
+        let events = stream::unfold(feed, async |mut feed| Some((feed.0.next().await?, feed)));
+        feeds.push(events.map(move |event| (number, event)).boxed());
+    }
+    let (sender, mut events) = tokio::sync::mpsc::unbounded_channel();
+    let forward = stream::select_all(feeds).for_each(move |event| {
+        drop(sender.send(event));
+        std::future::ready(())
+    });
+    let _forwarding = tokio::spawn(forward);
+    let mut next = async || timeout(LONG, events.recv()).await.expect("no event").unwrap();
+    let until_polled = async |times: usize| {
+        let before = count("held_back from");
+        until("the log is polled", async || count("held_back from") >= before + times).await;
+    };
+
+    // A new row, which is also unnumbered.
+    run(&store(1, "new")).await;
+    assert!(matches!(next().await, (0, FeedEvent::Frame { frame, .. }) if text(&frame) == "new"));
+    // A row that nobody could have seen before it was deleted.
+    run(&format!("{}; {EXPIRE}", store(1, "deleted"))).await;
+    assert!(matches!(next().await, (0, FeedEvent::Gap(gap)) if gap.cause == GapCause::Retention));
+    until_polled(2).await;
+    assert!((TOPICS..2 * TOPICS).contains(&reads()), "{} reads", reads());
+
+    // A long transaction doesn't make each topic poll either.
+    if cursors == Cursors::Watermark {
+        let long = kit.client().await;
+        long.batch_execute("begin; select pg_current_xact_id()").await.unwrap();
+        let before = reads();
+        run(&store(TOPICS, "held back")).await;
+        until("the feeds stop reading", async || {
+            let earlier = reads();
+            until_polled(3).await;
+            earlier > before && reads() == earlier
+        })
+        .await;
+        long.batch_execute("commit").await.unwrap();
+        for _ in 0..TOPICS {
+            assert!(matches!(next().await, (_, FeedEvent::Frame { .. })));
+        }
+    }
+
+    run("update {schema}.identity set birth = gen_random_uuid()").await;
+    for _ in 0..TOPICS {
+        assert!(
+            matches!(next().await, (_, FeedEvent::Gap(gap)) if gap.cause == GapCause::LogReset)
+        );
+    }
+}
+
+#[tokio::test]
+async fn only_changed_topics_are_read_on_a_direct_connection() {
+    join_all(MODES.map(|it| only_changed_topics_are_read(it, false))).await;
+}
+
+#[tokio::test]
+async fn only_changed_topics_are_read_through_a_pooler() {
+    join_all(MODES.map(|it| only_changed_topics_are_read(it, true))).await;
+}
