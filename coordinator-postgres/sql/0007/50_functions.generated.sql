@@ -251,6 +251,61 @@ begin
         order by one.place);
 end $$;
 
+create or replace function {schema}.log_clean(alone bigint, retention bigint, counted boolean)
+returns bigint language plpgsql volatile set enable_seqscan = off set jit = off
+set plan_cache_mode = force_generic_plan as $$
+declare
+    one uuid;
+    gone bigint;
+    total bigint := 0;
+begin
+    if not pg_try_advisory_xact_lock(alone) then
+        return 0;
+    end if;
+    -- This transaction holds back the watermark (U9), so pass over quiet topics cheaply.
+    for one in
+        select stored.topic from {schema}.log_topics() as stored (topic)
+        where clock_timestamp() - retention * interval '1 ms' > case when counted
+            then (select log.at from {schema}.log
+                where log.topic = stored.topic and log.number is not null
+                order by log.number limit 1)
+            else (select log.at from {schema}.log where log.topic = stored.topic
+                order by log.xid, log.id limit 1) end
+    loop
+        with oldest as (
+            (select log.xid, log.id, log.number, log.at from {schema}.log
+                where not counted and log.topic = one
+                    and log.xid < pg_snapshot_xmin(pg_current_snapshot())
+                order by log.xid, log.id limit 1000)
+            union all
+            (select log.xid, log.id, log.number, log.at from {schema}.log
+                where counted and log.topic = one and log.number is not null
+                order by log.number limit 1000)
+        ), judged as (
+            -- Stop at the first unexpired row, so that the log never has holes.
+            select oldest.*, bool_and(oldest.at < clock_timestamp() - retention * interval '1 ms')
+                over (order by case when counted then oldest.number end, oldest.xid,
+                    oldest.id) as old
+            from oldest
+        ), deleted as (
+            delete from {schema}.log using judged
+            where judged.old and log.topic = one and log.xid = judged.xid and log.id = judged.id
+            returning log.xid, log.id, log.number
+        ), noted as (
+            insert into {schema}.log_floor as known (topic, xid, id, number)
+            select one, last.xid, last.id, (select max(deleted.number) from deleted)
+            from (select deleted.xid, deleted.id from deleted
+                order by deleted.xid desc, deleted.id desc limit 1) as last
+            on conflict (topic) do update set xid = excluded.xid, id = excluded.id,
+                number = coalesce(excluded.number, known.number), at = clock_timestamp()
+        )
+        select count(*) into gone from deleted;
+        total := total + gone;
+        exit when total >= 1000;
+    end loop;
+    return total;
+end $$;
+
 create or replace function {schema}.log_rewind(wanted uuid[], since bigint)
 returns table (xid text, id bigint, numbers bigint[]) language plpgsql volatile as $$
 #variable_conflict use_column

@@ -495,7 +495,16 @@ begin
     if not pg_try_advisory_xact_lock(alone) then
         return 0;
     end if;
-    for one in select * from {schema}.log_topics() loop
+    -- This transaction holds back the watermark (U9), so pass over quiet topics cheaply.
+    for one in
+        select stored.topic from {schema}.log_topics() as stored (topic)
+        where clock_timestamp() - retention * interval '1 ms' > case when counted
+            then (select log.at from {schema}.log
+                where log.topic = stored.topic and log.number is not null
+                order by log.number limit 1)
+            else (select log.at from {schema}.log where log.topic = stored.topic
+                order by log.xid, log.id limit 1) end
+    loop
         with oldest as (
             (select log.xid, log.id, log.number, log.at from {schema}.log
                 where not counted and log.topic = one
