@@ -1,6 +1,7 @@
 //! Elections, schedules, shards and items whose work runs in the host.
 
 mod schedules;
+mod slots;
 mod work;
 
 use std::convert::Infallible;
@@ -239,6 +240,7 @@ impl Runner<'_> {
             label: self.entry.label.clone(),
             terms,
             has_warned: AtomicBool::new(false),
+            slots: None,
         })
     }
 }

@@ -177,7 +177,8 @@ export interface ScheduleSetOptions extends Omit<ScheduleOptions, 'name' | 'spre
   keepRemoved?: number
   /**
    * How many of the set's runs may be in progress on this node. A waiting run hasn't started, so it
-   * can't time out or be interrupted. Unlimited by default.
+   * can't time out or be interrupted. A stuck run keeps its slot, unless the node has `abandonAfter`.
+   * Unlimited by default.
    */
   concurrency?: number
 }

@@ -38,6 +38,40 @@ def outlast_a_takeover(node):
             held.wait_for_drain(DEADLINE)
 
 
+@pytest.mark.parametrize("abandon_after", [None, 3])
+def test_stuck_runs_that_hold_every_slot_are_reported_once(member, hang, caplog, abandon_after):
+    node, ran = member(abandon_after=abandon_after), threading.Event()
+    rows = {"first": "@every 1s"}
+
+    def errors():
+        return [it.levelname for it in caplog.records if "hold every slot" in it.getMessage()]
+
+    @node.schedules("reports", rows.copy, refresh_every=0.2, concurrency=2, timeout=0.1)
+    def report(run):
+        if run.name == "healthy":
+            ran.set()
+        else:
+            hang.wait()
+
+    if abandon_after is None:
+        block_until(lambda: node.health().stuck)
+        rows["healthy"] = "@every 1s"
+        assert ran.wait(DEADLINE)
+        assert errors() == []
+    rows["second"] = "@every 1s"
+    block_until(errors)
+    ran.clear()
+    rows["healthy"] = "@every 1s"
+
+    if abandon_after is None:
+        outlast_a_takeover(node)
+        assert not ran.is_set()
+        assert node.health().ready
+        hang.set()
+    assert ran.wait(DEADLINE)
+    assert errors() == ["ERROR"]
+
+
 @pytest.mark.parametrize("spread", [False, True])
 def test_a_run_that_times_out_blocks_later_runs_on_every_member(member, hang, spread):
     nodes, runs = [member(metrics=True), member(metrics=True)], []

@@ -178,6 +178,14 @@ impl HeldLease {
         self.settled.is_cancelled() && !self.finished.is_cancelled()
     }
 
+    /// Completes if the work is found stuck.
+    pub(crate) async fn until_stuck(&self) {
+        self.settled.cancelled().await;
+        if !self.is_stuck() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Returns whether the lease still keeps other members out.
     pub(super) fn is_kept(&self) -> bool {
         lock(&self.guard).is_some()

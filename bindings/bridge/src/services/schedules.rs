@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coordinator_node::{BoxError, Node, RunError};
 
+use super::slots::Slots;
 use super::work::Worker;
 use crate::callbacks::Callbacks;
 use crate::leases::Guard;
@@ -53,6 +54,7 @@ pub(super) async fn run_set(
             rows.into_iter().map(|row| (row.name, row.cron, row.time_zone)).collect();
         Ok::<_, BoxError>(schedules)
     };
+    let slots = options.concurrency.map(|limit| Arc::new(Slots::new(options.name.clone(), limit)));
     let mut set =
         configure!(node.schedules(options.name, source), options, refresh_every, keep_removed);
     if let Some(limit) = options.concurrency {
@@ -60,6 +62,6 @@ pub(super) async fn run_set(
     }
     configure_runs!(set, options)
         .stop_when(worker.service.clone().stop_signal())
-        .run(move |run| worker.named(&run.name).run(Guard::Run(run)))
+        .run(move |run| worker.named(&run.name, slots.clone()).run(Guard::Run(run)))
         .await
 }

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use super::slots::Slots;
 use crate::leases::{Finished, Guard, Leases, Terms};
 use crate::metrics;
 use crate::registry::{Entry, Registry};
@@ -21,11 +22,13 @@ pub(super) struct Worker {
     pub(super) label: String,
     pub(super) terms: Terms,
     pub(super) has_warned: AtomicBool,
+    /// Set for a row of a schedule set that limits its concurrency.
+    pub(super) slots: Option<Arc<Slots>>,
 }
 
 impl Worker {
     /// Returns a worker for one row of a schedule set.
-    pub(super) fn named(&self, row: &str) -> Arc<Self> {
+    pub(super) fn named(&self, row: &str, slots: Option<Arc<Slots>>) -> Arc<Self> {
         Arc::new(Self {
             service: self.service.clone(),
             registry: self.registry.clone(),
@@ -33,6 +36,7 @@ impl Worker {
             label: format!("{}/{row}", self.label),
             terms: Terms { name: row.into(), ..self.terms.clone() },
             has_warned: AtomicBool::new(false),
+            slots,
         })
     }
 
@@ -67,7 +71,14 @@ impl Worker {
         let _cancel_on_drop = canceled.drop_guard();
         self.registry.track(work, self.service.id, held.clone());
 
-        let Finished { result, guard } = finished.await?;
+        let Finished { result, guard } = match &self.slots {
+            Some(slots) => tokio::select! {
+                biased;
+                finished = finished => finished?,
+                never = slots.watch(&held) => match never {},
+            },
+            None => finished.await?,
+        };
         let outcome = if result.is_ok() { "ok" } else { "error" };
         metrics::record_work(&self.service.label, outcome, started.elapsed());
         if result.is_ok()

@@ -59,7 +59,8 @@ class ScheduleSetMethods(ServiceMethods[SessionT, TermT, RunT, ShardT, DenseT, I
             keep_removed: How long to keep a removed row's pause and history, in case the row comes
                 back. Defaults to 0.
             concurrency: How many of the set's runs may be in progress in this process. A waiting
-                run hasn't started, so it can't time out or be interrupted. Unlimited by default.
+                run hasn't started, so it can't time out or be interrupted. A stuck run keeps its
+                slot, unless the node has `abandon_after`. Unlimited by default.
         """
         if not callable(rows):
             raise TypeError("rows must be a function that returns (name, cron) rows")
