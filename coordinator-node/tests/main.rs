@@ -48,6 +48,7 @@ mod recovery;
 mod renamed;
 #[cfg(feature = "schedule")]
 mod reports;
+mod reshard_interval;
 mod restarts;
 mod runtimes;
 #[cfg(feature = "schedule")]

@@ -198,7 +198,13 @@ impl Runner<'_> {
         let terms = self.terms(&options.name, options.drain_timeout, options.stall_limit);
         let config = ShardConfig::new(options.name, options.count.unwrap_or(DEFAULT_SHARDS))
             .drain_timeout(terms.drain_timeout);
-        let sharding = self.node.sharding(configure!(config, options, grace_period, stall_limit));
+        let sharding = self.node.sharding(configure!(
+            config,
+            options,
+            grace_period,
+            reshard_interval,
+            stall_limit
+        ));
         let worker = self.worker(terms);
         match kind {
             ShardKind::Fixed => sharding.run(move |shard| worker.run(Guard::Shard(shard))).await,
@@ -211,7 +217,8 @@ impl Runner<'_> {
     async fn items(self, options: Items) -> Result<(), RunError> {
         let terms = self.terms(&options.name, options.drain_timeout, options.stall_limit);
         let config = ItemConfig::new(options.name).drain_timeout(terms.drain_timeout);
-        let config = configure!(config, options, refresh_every, grace_period, stall_limit);
+        let config =
+            configure!(config, options, refresh_every, grace_period, reshard_interval, stall_limit);
         let callbacks = self.session.callbacks.clone();
         let id = self.entry.id;
         let ask = move || callbacks.ask::<Vec<String>>(id, "a list of strings");

@@ -187,6 +187,11 @@ export interface ScheduleSetOptions extends Omit<ScheduleOptions, 'name' | 'spre
 export interface HandoffOptions extends ServiceOptions, StallOptions {
   /** How long to wait for a departed member to return before reassigning its work. */
   gracePeriod?: number
+  /**
+   * After a rebalance, how long new members wait for the next one. Departures are handled
+   * immediately. Defaults to 1 s.
+   */
+  reshardInterval?: number
   /** Overrides the node's drain timeout. */
   drainTimeout?: number
 }

@@ -131,6 +131,7 @@ export const SCHEDULES: Schema<Options.ScheduleSetOptions> = {
 
 export const HANDOFF: Schema<Options.HandoffOptions> = {
   gracePeriod: duration,
+  reshardInterval: duration,
   drainTimeout: duration,
   stallLimit: duration,
   replace: flag,

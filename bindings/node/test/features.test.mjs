@@ -17,6 +17,23 @@ test('dense shards are renumbered, and each key has one owner', async t => {
   assert.deepEqual(owners, [(await nodes[0].ownerOf('split', 'key')).id])
 })
 
+test('a member that keeps restarting gets a dense shard once per reshardInterval', async t => {
+  const reshardInterval = 2000
+  const start = async () => {
+    const member = { node: await t.connect({ ttl: 5000 }) }
+    member.node.denseShards('split', { reshardInterval }, shard => idle((member.shard = shard)))
+    await until(() => member.shard)
+    return member.node
+  }
+  await start()
+  const began = performance.now()
+  for (let restarts = 0; restarts < 4; restarts++) {
+    const restarting = await start()
+    assert.ok(performance.now() - began >= restarts * reshardInterval)
+    await restarting.close()
+  }
+})
+
 test('voters elect one leader', async t => {
   const voters = ['a', 'b', 'c']
   const nodes = await Promise.all(voters.map(member => t.connect({ member })))

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import threading
+import time
 from contextlib import asynccontextmanager, contextmanager
 from datetime import timedelta
 from queue import Queue
@@ -28,6 +29,35 @@ async def test_dense_shards_are_renumbered_and_each_key_has_one_owner(node, peer
     owners = [name for name, shard in running.items() if shard.owns("key")]
     assert owners == [(await node.owner_of("split", "key")).id]
     assert await node.owner_of("unknown", "key") is None
+
+
+def test_a_member_that_keeps_restarting_gets_a_dense_shard_once_per_reshard_interval(url):
+    @contextmanager
+    def member():
+        started = threading.Event()
+        with sync.Node(url, group="test") as node:
+
+            @node.dense_shards("split", reshard_interval=2)
+            def work(shard):
+                started.set()
+                shard.wait_for_drain()
+
+            assert started.wait(DEADLINE)
+            yield
+
+    with member():
+        began = time.monotonic()
+        for restarts in range(4):
+            with member():
+                assert time.monotonic() - began >= restarts * 2
+
+
+def test_shards_and_items_take_a_reshard_interval(blocking):
+    started = Queue()
+    blocking.shards("orders", count=1, reshard_interval=60)(started.put)
+    blocking.items("tenants", ["acme"], reshard_interval=timedelta(minutes=1))(started.put)
+    kinds = {type(started.get(timeout=DEADLINE)) for _ in range(2)}
+    assert kinds == {sync.Shard, sync.Item}
 
 
 def test_voters_elect_one_leader_without_a_lease(url):

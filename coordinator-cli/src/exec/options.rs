@@ -188,6 +188,14 @@ pub(crate) struct Options {
     #[arg(conflicts_with_all = modes_except(&["shards", "items"]))]
     #[arg(help_heading = SHARDS, hide_short_help = true)]
     pub(super) stall_limit: Option<Duration>,
+    /// After a rebalance, how long new members wait for the next one [default: 1s]
+    ///
+    /// With --dense, a longer interval keeps a process in a crash loop from renumbering the others
+    /// all the time. Departures are always handled immediately. Use the same value on every member.
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[arg(conflicts_with_all = modes_except(&["shards", "dense", "items"]))]
+    #[arg(help_heading = SHARDS, hide_short_help = true)]
+    pub(super) reshard_interval: Option<Duration>,
     /// Restart or signal the program when its --shards or --dense assignment changes
     ///
     /// After a signal, it has --drain-timeout to read $COORDINATOR_FILE, stop the work that it

@@ -77,11 +77,12 @@ pub(super) async fn run(
 }
 
 fn config(options: &Options, name: &str) -> ItemConfig {
-    let config = ItemConfig::new(name)
+    let mut config = ItemConfig::new(name)
         .refresh_every(options.refresh_every)
         // Let the source time out first, since its error names the flag.
         .refresh_timeout(READ_TIMEOUT * 2)
         .drain_timeout(options.settings.stop_timeout());
+    config.reshard_interval = options.reshard_interval.unwrap_or(config.reshard_interval);
     match options.stall_limit {
         Some(limit) => config.stall_limit(limit),
         None => config,

@@ -167,6 +167,7 @@ async fn shards(supervisor: &Supervisor, options: &Options, name: &str) -> Outco
     supervisor.track_lease("planner", name);
     let mut config = ShardConfig::from(name).drain_timeout(options.settings.stop_timeout());
     config.stall_limit = options.stall_limit;
+    config.reshard_interval = options.reshard_interval.unwrap_or(config.reshard_interval);
 
     // The channel can't grow beyond the number of shards.
     let (sender, arrivals) = mpsc::unbounded_channel();

@@ -141,6 +141,26 @@ fn a_program_that_acks_is_resharded_without_a_restart() {
     lab.expect("exec --shards feeds --count 2 true", 1, "use --dense");
 }
 
+/// S6.
+#[test]
+fn a_member_that_keeps_restarting_gets_an_index_once_per_reshard_interval() {
+    let lab = Lab::new();
+    let start = || {
+        let script = "echo count=$COORDINATOR_COUNT; exec sleep 600";
+        lab.exec("--dense feeds --ttl 30s --reshard-interval 2s", script)
+    };
+    let mut steady = start();
+    steady.after("count=1");
+    let began = Instant::now();
+    for restarts in 0..4 {
+        let mut restarting = start();
+        restarting.after("count=2");
+        assert!(began.elapsed() >= restarts * Duration::from_secs(2), "{restarts}");
+        restarting.child.signal(SIGTERM);
+        restarting.end();
+    }
+}
+
 #[test]
 fn a_program_that_does_not_ack_is_dead_before_its_shards_move() {
     let lab = Lab::new();
@@ -269,6 +289,7 @@ fn errors_explain_how_to_fix_mistakes() {
         ("--items a --items-file f --items-command c true", 2, "cannot be used with"),
         ("--items a --items-file f --refresh-every 0 true", 2, "greater than zero"),
         ("--elect a --stall-limit 1s true", 2, "cannot be used with"),
+        ("--elect a --reshard-interval 1s true", 2, "cannot be used with"),
         ("--elect a --metadata ssd true", 2, "expected KEY=VALUE"),
         ("--elect a --metadata version=2 true", 2, "sets this key"),
         ("--lock a --metadata a=b true", 2, "cannot be used with"),

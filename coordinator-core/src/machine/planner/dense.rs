@@ -17,15 +17,16 @@ pub(super) fn propose(
 ) -> Option<Proposal> {
     let now = view.input.now;
     let config = view.input.config;
-    let present = recipients(view, &view.participants, AwayOwners::Exclude);
+    let candidates = planned.candidates(view, next_deadline);
+    let present = recipients(view, &candidates, AwayOwners::Exclude);
     let Some(current) = view.input.document else {
-        planned.accept(now, view.participants.clone());
+        planned.accept(now, candidates);
         let first = Document::new(FencingToken::default(), Layout::Dense, config.routing);
         return (!present.is_empty()).then(|| new_split(&first, &present, Vec::new()));
     };
 
     if current.is_stable() {
-        let participants = planned.update(view, next_deadline);
+        let participants = planned.update(view, &candidates, next_deadline);
         // An absent member keeps its shard unless another member joins or leaves (S5).
         let awaited = wanted_split(view, current, &participants);
         if is_split_for(current, &awaited) {
@@ -46,7 +47,7 @@ pub(super) fn propose(
         return Some(draining_plan(view, current));
     }
     // Include members that joined while the old split was draining.
-    planned.accept(now, view.participants.clone());
+    planned.accept(now, candidates);
     Some(new_split(current, &present, ended_owners(view, current)))
 }
 

@@ -474,7 +474,8 @@ impl Planner {
 
         let proposal = match self.config.layout {
             Layout::Fixed { shards } => {
-                let members = term.plan.members.update(&view, &mut next_deadline);
+                let members =
+                    term.plan.members.update(&view, &view.participants, &mut next_deadline);
                 let members = term.plan.stalls.apply(&view, members, &mut next_deadline);
                 let strategy = &*self.strategy;
                 let last_document = self.last_document.as_ref();

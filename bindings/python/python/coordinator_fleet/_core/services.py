@@ -177,6 +177,7 @@ class ServiceMethods(
         *,
         count: int | None = None,
         grace_period: Duration | None = None,
+        reshard_interval: Duration | None = None,
         drain_timeout: Duration | None = None,
         stall_limit: Duration | None = None,
         concurrency: int | None = None,
@@ -191,6 +192,8 @@ class ServiceMethods(
             name: The keyspace's name within the group.
             count: The number of shards, which must be the same on every member. Defaults to 256.
             grace_period: How long to reserve the shards of a named `member` while it restarts.
+            reshard_interval: After a rebalance, how long new members wait for the next one.
+                Departures are handled immediately. Defaults to 1.
             drain_timeout: How long work may take to finish during a handoff or shutdown.
             stall_limit: Moves a shard whose work goes this long without using `progress`, `every`,
                 `load` or `save`. Off by default.
@@ -206,6 +209,7 @@ class ServiceMethods(
             name=name,
             count=count,
             grace_period=grace_period,
+            reshard_interval=reshard_interval,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
             replace=replace,
@@ -216,6 +220,7 @@ class ServiceMethods(
         name: str,
         *,
         grace_period: Duration | None = None,
+        reshard_interval: Duration | None = None,
         drain_timeout: Duration | None = None,
         stall_limit: Duration | None = None,
         replace: bool = False,
@@ -223,12 +228,14 @@ class ServiceMethods(
         """Run the decorated function on every member, as shard `index` of `count`.
 
         When a member joins or leaves, all shards drain, and then start again with the new numbers.
+        A longer `reshard_interval` keeps a process in a crash loop from doing that all the time.
         The settings are the same as for `shards`.
         """
         return self._declare(
             "dense_shards",
             name=name,
             grace_period=grace_period,
+            reshard_interval=reshard_interval,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
             replace=replace,
@@ -241,6 +248,7 @@ class ServiceMethods(
         *,
         refresh_every: Duration | None = None,
         grace_period: Duration | None = None,
+        reshard_interval: Duration | None = None,
         drain_timeout: Duration | None = None,
         stall_limit: Duration | None = None,
         concurrency: int | None = None,
@@ -260,6 +268,7 @@ class ServiceMethods(
             names=None if callable(names) else _list_names(names),
             refresh_every=refresh_every,
             grace_period=grace_period,
+            reshard_interval=reshard_interval,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
             replace=replace,
