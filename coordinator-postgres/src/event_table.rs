@@ -1,5 +1,6 @@
 //! Reads an application's table in ID order (C3 to C8).
 
+mod abandoned;
 mod batch;
 mod config;
 mod error;
@@ -8,11 +9,11 @@ mod poller;
 mod reader;
 mod statement;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::__private::excerpt;
-use coordinator_core::{BoxError, StoreId};
+use coordinator_core::BoxError;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -56,7 +57,7 @@ use crate::connections::Connections;
 pub struct EventTable {
     poller: Arc<Poller>,
     runtime: Handle,
-    store: StoreId,
+    connections: Weak<Connections>,
 }
 
 /// The error returned if a table can't be read safely, for example because it doesn't exist or its
@@ -69,11 +70,11 @@ pub struct TableError {
 }
 
 impl EventTable {
-    pub(crate) fn new(connections: &Connections, table: String, column: String) -> Self {
+    pub(crate) fn new(connections: &Arc<Connections>, table: String, column: String) -> Self {
         Self {
             poller: Arc::new(Poller::new(connections.pool.clone(), table, column)),
             runtime: connections.runtime.clone(),
-            store: connections.store.clone(),
+            connections: Arc::downgrade(connections),
         }
     }
 

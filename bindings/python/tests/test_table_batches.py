@@ -219,3 +219,15 @@ def test_a_failing_shard_shows_as_lag(url, events):
                 raise RuntimeError("a poison event")
 
         block_until(lambda: 'coordinator_table_ids_behind{keyspace="a"} 3' in node.metrics())
+
+
+def test_a_refused_table_shows_as_held_back(url, postgres, events):
+    with sync.Node(url, group="test", metrics=True) as node:
+        table = events()
+        postgres.execute(f"alter sequence {table}_id_seq cache 10")
+
+        @node.shards("a", count=1)
+        def consume(shard):
+            next(shard.batches(table))
+
+        block_until(lambda: re.search(r'held_back_seconds{keyspace="a"} [1-9]', node.metrics()))

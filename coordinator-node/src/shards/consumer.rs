@@ -241,7 +241,7 @@ pub enum ConsumeError {
     /// store. The checkpoint is left unchanged.
     #[error(
         "cannot resume from the checkpoint of `{keyspace}`: {}; to replay every stored message, run \
-         `coordinator checkpoint reset --all {keyspace} --live`",
+         `coordinator checkpoint reset --all {keyspace} --live` with your `--group`",
         with_causes(&**source)
     )]
     BadCursor {

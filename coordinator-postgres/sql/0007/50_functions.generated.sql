@@ -19,6 +19,7 @@ declare
 begin
     perform {schema}.check_batch(relation, generation);
     perform {schema}.limit_idle_time(idle_timeout);
+    perform pg_catalog.pg_advisory_xact_lock_shared({schema}.batch_lock(the_key));
     after := coalesce({schema}.load_in(the_key, its_token)::bigint, -9223372036854775808);
     if bound::numeric - after > max_scanned then
         execute format('select least(min(%1$I)::numeric + $2, $3) from %2$s where %1$I > $1',
@@ -43,8 +44,9 @@ begin
     -- The end of the transaction resets the setting, as does rolling back to before the claim.
     if pg_catalog.current_setting('coordinator.batch', true) is distinct from upto || '/' || the_key
     then
-        perform {schema}.refuse_batch('CO007', 'the transaction that claimed the batch has ended; '
-            'don''t commit or roll back while you handle a batch, and use the same connection');
+        perform {schema}.refuse_batch('CO007', 'the transaction that claimed the batch has ended, '
+            'so any later writes may be repeated; don''t commit or roll back while you handle a '
+            'batch, and use the same connection');
     end if;
     perform {schema}.save_in(the_key, its_token, upto::text);
     execute 'close coordinator_batch';
@@ -83,6 +85,26 @@ declare
 begin
     if was = '0' or was > milliseconds * interval '1 millisecond' then
         perform pg_catalog.set_config(setting, milliseconds::text, true);
+    end if;
+end $$;
+
+create function {schema}.batch_lock(the_key text)
+returns bigint language sql immutable as $$
+    select pg_catalog.hashtextextended('{schema} batch ' || the_key, 0)
+$$;
+
+create function {schema}.open_batches(the_key text)
+returns table (pid integer) language plpgsql volatile as $$
+declare
+    marker constant bigint := {schema}.batch_lock(the_key);
+begin
+    -- Reading `pg_locks` is costly, and there is usually no such transaction.
+    if not pg_catalog.pg_try_advisory_xact_lock(marker) then
+        return query select held.pid from pg_catalog.pg_locks as held
+            where held.locktype = 'advisory' and held.mode = 'ShareLock' and held.pid is not null
+                and ((held.classid::bigint << 32) | held.objid::bigint) = marker
+                and held.database = (select d.oid from pg_catalog.pg_database as d
+                    where d.datname = pg_catalog.current_database());
     end if;
 end $$;
 
@@ -479,4 +501,51 @@ begin
         drawn := coalesce(pg_catalog.pg_sequence_last_value(id_sequence), drawn);
     end if;
     return drawn;
+end $$;
+
+create or replace function {schema}.id_sequence(the_table text, the_column text)
+returns regclass language plpgsql volatile as $$
+declare
+    relation constant regclass := pg_catalog.to_regclass(the_table);
+    col record;
+    id_sequence regclass;
+    problem text;
+begin
+    if pg_catalog.pg_is_in_recovery() then
+        raise exception 'a standby cannot see the open transactions; connect to the primary'
+            using errcode = 'read_only_sql_transaction';
+    end if;
+    select a.attnum, a.atttypid, d.oid as default_id,
+            pg_catalog.pg_get_expr(d.adbin, d.adrelid) as expression into col
+        from pg_catalog.pg_attribute as a
+        left join pg_catalog.pg_attrdef as d on d.adrelid = a.attrelid and d.adnum = a.attnum
+        where a.attrelid = relation and a.attname = the_column and not a.attisdropped;
+    if relation is null then
+        problem := 'the table does not exist; qualify its name if it isn''t in the search path';
+    elsif col.attnum is null then
+        problem := 'the column does not exist; pass the name of the table''s ID column';
+    elsif col.default_id is null then
+        id_sequence := pg_catalog.pg_get_serial_sequence(relation::text, the_column);
+    elsif col.expression ~ '^nextval\(''([^'']|'''')*''::regclass\)$' then
+        -- Find the default again, because changing the column's type replaces it.
+        select d.refobjid into id_sequence from pg_catalog.pg_attrdef as def
+            join pg_catalog.pg_depend as d on d.objid = def.oid
+            join pg_catalog.pg_sequence as s on s.seqrelid = d.refobjid
+            where def.adrelid = relation and def.adnum = col.attnum
+                and d.classid = 'pg_catalog.pg_attrdef'::regclass
+                and d.refclassid = 'pg_catalog.pg_class'::regclass;
+    end if;
+    problem := coalesce(problem, case
+        when id_sequence is null
+            or col.atttypid not in ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
+        then 'its values are not integers from a sequence; use a bigserial or identity column'
+        when not pg_catalog.has_column_privilege(relation, the_column, 'select')
+        then format('run `grant select on %s to %I`', {schema}.qualified_name(relation), current_user)
+        else {schema}.sequence_problem(id_sequence)
+    end);
+    if problem is not null then
+        raise exception 'cannot read "%" in order of "%": %', the_table, the_column, problem
+            using errcode = 'CO005';
+    end if;
+    return id_sequence;
 end $$;

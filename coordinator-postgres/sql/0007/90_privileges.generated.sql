@@ -16,6 +16,8 @@ declare
         '{schema}.refuse_commit()',
         '{schema}.check_batch(relation regclass, generation text)',
         '{schema}.limit_idle_time(milliseconds integer)',
+        '{schema}.batch_lock(the_key text)',
+        '{schema}.open_batches(the_key text)',
         '{schema}.shard_filter(relation regclass, key_column text, expression text, its_shard integer, shard_count integer)',
         '{schema}.key_hash(relation regclass, key_column text, shard_count integer)',
         '{schema}.refuse_batch(code text, problem text)',

@@ -21,6 +21,7 @@ declare
 begin
     perform {schema}.check_batch(relation, generation);
     perform {schema}.limit_idle_time(idle_timeout);
+    perform pg_catalog.pg_advisory_xact_lock_shared({schema}.batch_lock(the_key));
     after := coalesce({schema}.load_in(the_key, its_token)::bigint, -9223372036854775808);
     if bound::numeric - after > max_scanned then
         execute format('select least(min(%1$I)::numeric + $2, $3) from %2$s where %1$I > $1',
@@ -46,8 +47,9 @@ begin
     -- The end of the transaction resets the setting, as does rolling back to before the claim.
     if pg_catalog.current_setting('coordinator.batch', true) is distinct from upto || '/' || the_key
     then
-        perform {schema}.refuse_batch('CO007', 'the transaction that claimed the batch has ended; '
-            'don''t commit or roll back while you handle a batch, and use the same connection');
+        perform {schema}.refuse_batch('CO007', 'the transaction that claimed the batch has ended, '
+            'so any later writes may be repeated; don''t commit or roll back while you handle a '
+            'batch, and use the same connection');
     end if;
     perform {schema}.save_in(the_key, its_token, upto::text);
     execute 'close coordinator_batch';
@@ -89,6 +91,28 @@ declare
 begin
     if was = '0' or was > milliseconds * interval '1 millisecond' then
         perform pg_catalog.set_config(setting, milliseconds::text, true);
+    end if;
+end $$;
+
+-- Returns the advisory lock that marks the transactions which have claimed a shard's batches.
+create or replace function {schema}.batch_lock(the_key text)
+returns bigint language sql immutable as $$
+    select pg_catalog.hashtextextended('{schema} batch ' || the_key, 0)
+$$;
+
+-- Lists the sessions whose transactions have claimed a batch of a shard (C8).
+create or replace function {schema}.open_batches(the_key text)
+returns table (pid integer) language plpgsql volatile as $$
+declare
+    marker constant bigint := {schema}.batch_lock(the_key);
+begin
+    -- Reading `pg_locks` is costly, and there is usually no such transaction.
+    if not pg_catalog.pg_try_advisory_xact_lock(marker) then
+        return query select held.pid from pg_catalog.pg_locks as held
+            where held.locktype = 'advisory' and held.mode = 'ShareLock' and held.pid is not null
+                and ((held.classid::bigint << 32) | held.objid::bigint) = marker
+                and held.database = (select d.oid from pg_catalog.pg_database as d
+                    where d.datname = pg_catalog.current_database());
     end if;
 end $$;
 

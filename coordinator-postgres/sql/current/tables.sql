@@ -253,9 +253,12 @@ begin
     elsif col.default_id is null then
         id_sequence := pg_catalog.pg_get_serial_sequence(relation::text, the_column);
     elsif col.expression ~ '^nextval\(''([^'']|'''')*''::regclass\)$' then
-        select d.refobjid into id_sequence from pg_catalog.pg_depend as d
+        -- Find the default again, because changing the column's type replaces it.
+        select d.refobjid into id_sequence from pg_catalog.pg_attrdef as def
+            join pg_catalog.pg_depend as d on d.objid = def.oid
             join pg_catalog.pg_sequence as s on s.seqrelid = d.refobjid
-            where d.classid = 'pg_catalog.pg_attrdef'::regclass and d.objid = col.default_id
+            where def.adrelid = relation and def.adnum = col.attnum
+                and d.classid = 'pg_catalog.pg_attrdef'::regclass
                 and d.refclassid = 'pg_catalog.pg_class'::regclass;
     end if;
     problem := coalesce(problem, case

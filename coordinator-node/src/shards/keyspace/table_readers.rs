@@ -11,6 +11,7 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::{Epoch, Keyspace, ShardId};
 use coordinator_postgres::__private::{Lag, ShardReader};
 use coordinator_postgres::BatchError;
+use tokio::time::Instant;
 
 use crate::runtime::context::Context;
 use crate::runtime::portable::sleep;
@@ -56,9 +57,16 @@ impl TableReaders {
 
     async fn run(self: Arc<Self>) {
         let report = async {
+            let mut last_lag = Lag::default();
+            let mut readable_at = Instant::now();
             while let Some(readers) = self.current() {
                 if let Some(lag) = highest_lag(readers).await {
+                    last_lag = lag;
+                    readable_at = Instant::now();
                     self.publish(lag);
+                } else {
+                    let held_back = last_lag.held_back + readable_at.elapsed();
+                    self.publish(Lag { held_back, ..last_lag });
                 }
                 sleep(REPORT_INTERVAL).await;
             }
