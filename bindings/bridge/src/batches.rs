@@ -7,7 +7,6 @@ use coordinator_node::postgres::__private::ShardReader;
 use coordinator_node::postgres::{Batch, ClaimedBatch};
 
 use crate::error::{Error, Kind};
-use crate::leases::HeldLease;
 use crate::table::{Handle, lock, new_handle};
 
 /// The loop that a shard started last. The library ends any earlier one.
@@ -42,13 +41,12 @@ impl CurrentLoop {
 }
 
 impl BatchLoop {
-    /// Waits for the next batch. Returns `None` when the work should drain.
-    pub(crate) async fn next(&self, held: &HeldLease) -> Result<Option<bool>, Error> {
-        let next = Box::pin(async { self.batches.lock().await.next().await });
-        let Some(batch) = held.until_drain(next).await?.transpose()?.flatten() else {
-            return Ok(None);
-        };
-        *lock(&self.batch) = Some(batch);
-        Ok(Some(true))
+    /// Waits for the next batch. Returns `None` when the shard should drain.
+    pub(crate) async fn next(&self) -> Result<Option<bool>, Error> {
+        let batch = self.batches.lock().await.next().await?;
+        Ok(batch.map(|batch| {
+            *lock(&self.batch) = Some(batch);
+            true
+        }))
     }
 }

@@ -92,7 +92,8 @@ async fn run(
         }
         Operation::NextBatch { lease, batches } => {
             let held = session.leases.get(lease)?;
-            held.batches.get(batches)?.next(&held).await?.into()
+            let batches = held.batches.get(batches)?;
+            held.until_drain(Box::pin(batches.next())).await?.transpose()?.flatten().into()
         }
         Operation::Load { lease } => session.leases.get(lease)?.load().await?.into(),
         Operation::Save { lease, position } => {
