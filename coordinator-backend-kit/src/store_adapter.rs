@@ -282,6 +282,18 @@ impl<R: AssignmentRequests, S: StoreInfo> AssignmentStore for StoreAdapter<R, S>
             .map_err(|error| error.into_assignment_error("load", keyspace))
     }
 
+    async fn reload(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        cached: &StoredDocument,
+    ) -> Result<Option<StoredDocument>, AssignmentError> {
+        let request = self.requests.reload(group, keyspace, cached);
+        checked(check_keyspace(group, keyspace), request)
+            .await
+            .map_err(|error| error.into_assignment_error("load", keyspace))
+    }
+
     async fn lead(
         &self,
         group: &Group,

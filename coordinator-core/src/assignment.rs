@@ -104,6 +104,8 @@ pub enum Swapped {
 /// 7. After data loss, `swap` fails until the quarantine ends.
 /// 8. A document larger than [`MAX_DOCUMENT_BYTES`] is `Rejected`.
 /// 9. `changed` is only a hint and may return spuriously.
+/// 10. `reload` returns what `load` would, except that it may return `cached` if the stored epoch
+///     is *equal* to `cached.epoch`. A lower epoch or a missing document reveals data loss.
 ///
 /// # Fencing
 /// Swaps are fenced by `token` (clause 1), so concurrent planners are safe.
@@ -112,7 +114,8 @@ pub enum Swapped {
 /// Calls on a keyspace are linearizable with each other and with its group's membership calls.
 ///
 /// # Cancel safety
-/// `load` and `changed` are cancel safe. Any other call may still take effect after it is dropped.
+/// `load`, `reload` and `changed` are cancel safe. Any other call may still take effect after it is
+/// dropped.
 ///
 /// # Errors
 /// Conflicts and fencing are reported as `Ok`. After an `Indeterminate` error, load the document to
@@ -128,6 +131,22 @@ pub trait AssignmentStore: Send + Sync + 'static {
         group: &Group,
         keyspace: &Keyspace,
     ) -> Result<Option<StoredDocument>, AssignmentError>;
+
+    /// `async fn reload(&self, group, keyspace, cached) -> Result<Option<StoredDocument>, AssignmentError>`
+    ///
+    /// Reads the document, but may skip the download and return a clone of `cached` if the stored
+    /// epoch is equal to `cached.epoch`. The default implementation calls `load`.
+    ///
+    /// An epoch may be reused after data loss, so call `load` once the store identity has changed.
+    async fn reload(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        cached: &StoredDocument,
+    ) -> Result<Option<StoredDocument>, AssignmentError> {
+        let _ = cached;
+        self.load(group, keyspace).await
+    }
 
     /// `async fn lead(&self, group, keyspace, token) -> Result<PlannerFence, AssignmentError>`
     ///

@@ -22,6 +22,17 @@ impl AssignmentRequests for Connection {
         self.request(move |state| Ok(state.data.document(&group, &keyspace))).await
     }
 
+    /// There is no download to save, but reusing `cached` makes tests behave as on a real store.
+    async fn reload(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        cached: &StoredDocument,
+    ) -> Result<Option<StoredDocument>, StoreError> {
+        let stored = AssignmentRequests::load(self, group, keyspace).await?;
+        Ok(stored.map(|stored| if stored.epoch == cached.epoch { cached.clone() } else { stored }))
+    }
+
     async fn lead(
         &self,
         group: &Group,

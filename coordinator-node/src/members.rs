@@ -80,8 +80,8 @@ struct PendingRequests {
 /// A request to the driver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum MembershipRequest {
-    /// Check for members that have expired without a notification. Set when the roster is first
-    /// used, and never cleared.
+    /// Check for members that have expired without a notification, whatever the group's size. Set
+    /// when the roster is first used, and never cleared.
     Watch,
     /// Send a heartbeat soon.
     HeartbeatSoon,

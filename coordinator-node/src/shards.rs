@@ -7,6 +7,7 @@
 mod batches;
 mod checkpoint;
 mod consumer;
+mod document_cache;
 pub(crate) mod failing;
 mod guard;
 mod item_source;
@@ -89,6 +90,6 @@ impl Node {
     /// keyspace. A new router reports no owners until it has read from the store, so create one and
     /// reuse it.
     pub fn router(&self, keyspace: impl Into<Keyspace>) -> Router {
-        Router::new(&self.inner.context, keyspace.into())
+        Router::new(&self.inner.context, &self.inner.membership, keyspace.into())
     }
 }

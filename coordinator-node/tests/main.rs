@@ -26,6 +26,7 @@ mod export;
 mod failed_work;
 mod handoff;
 mod history;
+mod idle_documents;
 mod items;
 mod late_join;
 mod leases_at_the_edge;

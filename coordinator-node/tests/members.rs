@@ -1,8 +1,11 @@
 //! Membership on the memory backend, in virtual time.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use crate::support::{Stopwatch, builder, node, pass, within};
+use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::trust::MAX_TTL;
 use coordinator_node::core::{
@@ -377,4 +380,68 @@ mod extended {
         let refused = refused.map(drop).expect_err("the group is full");
         assert!(refused.to_string().contains("4096"), "{refused}");
     }
+}
+
+/// Starts `count` members, and counts the requests that the first one sends for the group.
+async fn counted_group(store: &MemoryStore, count: usize) -> (Vec<Node>, Arc<AtomicU32>) {
+    let requests = Arc::new(AtomicU32::new(0));
+    let counter = requests.clone();
+    let backend = intercept(store.connect("0"), move |call| {
+        if matches!(call, Call::Heartbeat(_) | Call::Snapshot(_)) {
+            counter.fetch_add(1, Ordering::Relaxed);
+        }
+        Action::Forward
+    });
+    let first = Node::builder("test").member("0").backend(backend).start().await.unwrap();
+    let mut nodes = vec![first];
+    for index in 1..count {
+        pass(0.7).await;
+        nodes.push(node(store, &index.to_string()).await);
+    }
+    pass(20.0).await;
+    (nodes, requests)
+}
+
+/// G3: the crashes fall at different points between two heartbeats.
+#[tokio::test(start_paused = true)]
+async fn the_first_read_omits_a_member_as_soon_as_it_has_expired() {
+    for step in 0..14 {
+        let store = MemoryStore::new();
+        let (nodes, _) = counted_group(&store, 3).await;
+        pass(f64::from(step) / 2.0).await;
+        store.link("2").crash();
+        let members = store.connect("observer").members.unwrap();
+        while members.snapshot(&"test".into()).await.unwrap().live().count() == 3 {
+            pass(0.05).await;
+        }
+        pass(0.2).await;
+        assert_eq!(names(&nodes[0].members()), ["0", "1"], "step {step}");
+        pass(600.0).await;
+        assert_eq!(names(&nodes[1].members()), ["0", "1"], "step {step}");
+    }
+}
+
+/// G3.
+#[tokio::test(start_paused = true)]
+async fn a_member_list_that_nobody_reads_costs_no_requests() {
+    for count in [1, 2, 12] {
+        let (_nodes, requests) = counted_group(&MemoryStore::new(), count).await;
+        requests.store(0, Ordering::Relaxed);
+        pass(100.0).await;
+        let requests = requests.load(Ordering::Relaxed);
+        assert!(requests <= 31, "{count} members, 3 heartbeats per TTL: {requests}");
+    }
+}
+
+/// G3.
+#[tokio::test(start_paused = true)]
+async fn a_large_group_is_refreshed_immediately_on_first_use() {
+    let store = MemoryStore::new();
+    let (nodes, _) = counted_group(&store, 32).await;
+    store.link("31").crash();
+    pass(60.0).await;
+    let members = nodes[0].members();
+    assert_eq!(members.current().len(), 32, "a large group isn't polled before its first use");
+    pass(0.05).await;
+    assert_eq!(members.current().len(), 31);
 }

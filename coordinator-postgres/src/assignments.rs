@@ -23,6 +23,8 @@ use crate::verdict::Verdict;
 
 const LOAD: &str = "select epoch, document from {schema}.assignment \
     where id = $1 and group_name = $2 and keyspace = $3";
+const RELOAD: &str = "select epoch, case when epoch <> $4 then document end \
+    from {schema}.assignment where id = $1 and group_name = $2 and keyspace = $3";
 const EPOCH: &str = "select epoch from {schema}.assignment where id = $1";
 const KEYSPACES: &str = "select keyspace from {schema}.assignment where group_id = $1";
 const LEAD: &str = "select fenced_by, epoch, document from {schema}.lead($1, $2, $3, $4, $5)";
@@ -67,6 +69,23 @@ impl AssignmentRequests for Assignments {
         let parameters: [&dyn Param; _] = [&id, &group.as_str(), &keyspace.as_str()];
         let rows = self.connections.call(LOAD, &parameters).await?;
         rows.first().map_or(Ok(None), |row| read_document(row, 0))
+    }
+
+    async fn reload(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        cached: &StoredDocument,
+    ) -> Result<Option<StoredDocument>, StoreError> {
+        let id = keyspace_id(group, keyspace);
+        let epoch = i64::from(cached.epoch);
+        let parameters: [&dyn Param; _] = [&id, &group.as_str(), &keyspace.as_str(), &epoch];
+        let rows = self.connections.call(RELOAD, &parameters).await?;
+        match rows.first() {
+            None => Ok(None),
+            Some(row) if row.read::<Option<i64>>(0)? == Some(epoch) => Ok(Some(cached.clone())),
+            Some(row) => read_document(row, 0),
+        }
     }
 
     async fn lead(

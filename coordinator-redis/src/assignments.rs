@@ -55,6 +55,18 @@ impl AssignmentRequests for Requests {
         parse_document(reply.list()?)
     }
 
+    async fn reload(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        cached: &StoredDocument,
+    ) -> Result<Option<StoredDocument>, StoreError> {
+        let args = vec![cached.epoch.to_string().into()];
+        let reply = self.run_on_assignment(&LOAD, group, keyspace, args).await?;
+        let stored = parse_document(reply.list()?)?;
+        Ok(stored.map(|stored| if stored.epoch == cached.epoch { cached.clone() } else { stored }))
+    }
+
     async fn lead(
         &self,
         group: &Group,

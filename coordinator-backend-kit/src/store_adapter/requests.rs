@@ -158,6 +158,15 @@ pub trait AssignmentRequests: Send + Sync + 'static {
         group: &Group,
         keyspace: &Keyspace,
     ) -> impl Future<Output = Result<Option<StoredDocument>, StoreError>> + Send;
+    /// See [`AssignmentStore::reload`]. The default implementation calls `load`.
+    fn reload(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        _cached: &StoredDocument,
+    ) -> impl Future<Output = Result<Option<StoredDocument>, StoreError>> + Send {
+        self.load(group, keyspace)
+    }
     /// See [`AssignmentStore::lead`].
     fn lead(
         &self,

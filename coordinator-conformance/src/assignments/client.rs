@@ -101,6 +101,14 @@ impl Planner<'_> {
         self.lab.succeeds(&self.describe("load"), call).await
     }
 
+    pub(crate) async fn reload(
+        &self,
+        cached: &StoredDocument,
+    ) -> Result<Option<StoredDocument>, Stop> {
+        let call = self.store.reload(&self.fleet.group, &self.keyspace, cached);
+        self.lab.succeeds(&self.describe("reload"), call).await
+    }
+
     pub(crate) async fn lead(&self, token: u64) -> Result<PlannerFence, Stop> {
         let token = FencingToken::new(token);
         let call = self.store.lead(&self.fleet.group, &self.keyspace, token);

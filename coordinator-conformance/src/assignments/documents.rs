@@ -1,7 +1,8 @@
 //! Checks document contents and isolation.
 
 use coordinator_core::{
-    Bytes, ErrorKind, FencingToken, MAX_DOCUMENT_BYTES, MAX_NAME_BYTES, Swapped,
+    Bytes, Epoch, ErrorKind, FencingToken, MAX_DOCUMENT_BYTES, MAX_NAME_BYTES, StoredDocument,
+    Swapped,
 };
 
 use super::client::{Plans, names};
@@ -127,6 +128,28 @@ pub(super) async fn hints_change_nothing(lab: &Plans) -> Verdict {
     }
     require_eq("the document after dropped waits", &planner.load().await?, &before)?;
     planner.put(Some(epoch), "second").await?;
+    Ok(())
+}
+
+pub(super) async fn reloading_reuses_only_an_equal_epoch(lab: &Plans) -> Verdict {
+    let planner = lab.planner().await?;
+    let copy = |epoch, text: &'static str| StoredDocument { epoch, document: text.into() };
+    let lost = copy(Epoch::new(1), "lost");
+    require_eq("a reload without a document", &planner.reload(&lost).await?, &None)?;
+    planner.lead(planner.token.get()).await?;
+    require_eq("a reload after only `lead`", &planner.reload(&lost).await?, &None)?;
+
+    let epoch = planner.put(None, "stored").await?;
+    let stored = planner.load().await?;
+    let lower = Epoch::new(epoch.get().saturating_sub(1));
+    let higher = Epoch::new(epoch.get().saturating_add(1));
+    for (what, cached) in [
+        ("a reload with a current copy", copy(epoch, "stored")),
+        ("a reload with an older copy", copy(lower, "older")),
+        ("a reload with a copy that the store has lost", copy(higher, "lost")),
+    ] {
+        require_eq(what, &planner.reload(&cached).await?, &stored)?;
+    }
     Ok(())
 }
 

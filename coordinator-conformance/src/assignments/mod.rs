@@ -68,6 +68,9 @@ macro_rules! __assignments_checks {
                 "A document at the size limit is accepted, and a larger one is rejected.";
             documents::hints_change_nothing ["assignments 9"]
                 "Starting and canceling a wait for changes has no side effects.";
+            documents::reloading_reuses_only_an_equal_epoch ["assignments 10", "S12"]
+                "`reload` returns the stored document, or nothing, unless the caller's copy has \
+                 the same epoch.";
             documents::members_and_assignments_are_one_store ["assignments store"]
                 "Both traits report the same store ID on every connection to a namespace.";
             model::random_calls_match_the_model ["assignments 1", "assignments 3", "assignments 4", "assignments 5", "assignments 6"]

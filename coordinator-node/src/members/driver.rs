@@ -45,8 +45,8 @@ pub(super) struct Driver {
     last_response_at: Moment,
     stored_profile: Option<StoredProfile>,
     known_versions: Versions,
-    /// How long after the latest snapshot one of its members could expire.
-    expiry_check_delay: Option<Duration>,
+    /// The number of live members in the latest snapshot.
+    live_members: u32,
     /// The store's new identity after a change. It remains unverified until every keyspace has
     /// reread its assignment document.
     unverified_identity: Option<MemoryId>,
@@ -58,8 +58,8 @@ pub(super) struct Driver {
     idle_hints: u32,
     /// Delay between receiving a hint and querying the store.
     hint_delay: Duration,
-    /// When to next check for members that have expired without a notification. Only set if the
-    /// roster is in use.
+    /// When a member of the latest snapshot could expire without a notification, or when to retry a
+    /// failed check for that.
     expiry_check_at: Option<Moment>,
     reading_snapshot: bool,
     done: bool,
@@ -92,7 +92,7 @@ impl Driver {
             last_response_at: now,
             stored_profile: None,
             known_versions: Versions::default(),
-            expiry_check_delay: None,
+            live_members: 0,
             unverified_identity: None,
             hint: CallSlot::new(),
             listen_at: now,
@@ -129,8 +129,7 @@ impl Driver {
 
     fn deadline(&self) -> Option<Moment> {
         let listen = self.hint.is_idle().then_some(self.listen_at);
-        let expiry_check = if self.reading_snapshot { None } else { self.expiry_check_at };
-        [self.machine.deadline(), listen, expiry_check].into_iter().flatten().min()
+        [self.machine.deadline(), listen, self.next_expiry_check()].into_iter().flatten().min()
     }
 
     fn tick(&mut self) {
@@ -138,7 +137,7 @@ impl Driver {
         if self.hint.is_idle() && now >= self.listen_at {
             self.listen();
         }
-        if self.expiry_check_at.is_some_and(|at| now >= at) && !self.reading_snapshot {
+        if self.next_expiry_check().is_some_and(|at| now >= at) {
             self.read_snapshot();
         }
         self.dispatch(Event::Tick);
@@ -177,7 +176,6 @@ impl Driver {
         if leave {
             self.dispatch(Event::Leave);
         }
-        self.plan_expiry_check();
     }
 
     fn dispatch(&mut self, event: Event) {

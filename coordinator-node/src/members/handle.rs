@@ -58,6 +58,9 @@ pub enum MemberSource {
 /// that crashes undetected stays listed until its TTL expires. Use [`Members::source`] to check
 /// whether the list comes from a store or the bus.
 ///
+/// In a group of more than 30 members, a node only starts to check for expired members when you
+/// first ask for this handle. The list may include them until the store has responded.
+///
 /// # Bus-only membership
 /// Without a store, members' views may differ. If a node stops receiving both its own heartbeats
 /// and those of its peers, it assumes that the problem is on its side. It keeps its last member

@@ -301,7 +301,22 @@ impl Context {
         keyspace: &Keyspace,
         sent_at: Moment,
     ) -> Result<Option<StoredDocument>, AssignmentError> {
-        self.response(sent_at, portable(store.load(&self.group, keyspace)))
+        self.reload_document(store, keyspace, None, sent_at).await
+    }
+
+    /// Like [`Self::load_document`], but lets the store skip the download if `cached` is current.
+    pub(crate) async fn reload_document(
+        &self,
+        store: &dyn AssignmentStore,
+        keyspace: &Keyspace,
+        cached: Option<&StoredDocument>,
+        sent_at: Moment,
+    ) -> Result<Option<StoredDocument>, AssignmentError> {
+        let read = match cached {
+            Some(cached) => store.reload(&self.group, keyspace, cached),
+            None => store.load(&self.group, keyspace),
+        };
+        self.response(sent_at, portable(read))
             .await
             .unwrap_or_else(|why| Err(AssignmentError::unavailable("load", keyspace, why)))
     }

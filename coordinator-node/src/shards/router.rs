@@ -9,6 +9,8 @@ use coordinator_core::{Document, Epoch, Keyspace, MemberId, ShardId};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 
+use super::document_cache::DocumentCache;
+use crate::members::{Membership, MembershipState};
 use crate::runtime::backend_call;
 use crate::runtime::context::Context;
 use crate::runtime::portable::{sleep, timeout};
@@ -47,9 +49,10 @@ pub struct Router {
 }
 
 impl Router {
-    pub(crate) fn new(context: &Arc<Context>, keyspace: Keyspace) -> Self {
+    pub(crate) fn new(context: &Arc<Context>, membership: &Membership, keyspace: Keyspace) -> Self {
         let (sender, document) = watch::channel(None);
-        let follow = follow_assignment(context.clone(), keyspace.clone(), sender);
+        let follow =
+            follow_assignment(context.clone(), membership.state(), keyspace.clone(), sender);
         Self {
             keyspace,
             document,
@@ -127,6 +130,7 @@ impl Routes {
 /// Reads the document whenever it may have changed.
 async fn follow_assignment(
     context: Arc<Context>,
+    membership: watch::Receiver<MembershipState>,
     keyspace: Keyspace,
     documents: watch::Sender<Option<Arc<Routes>>>,
 ) {
@@ -140,8 +144,12 @@ async fn follow_assignment(
     let mut random = context.fork_random();
     let mut known_epoch: Option<Epoch> = None;
     let mut is_first_read = true;
+    let mut cache = DocumentCache::default();
+    let mut last_read = None;
     loop {
-        let loaded = context.load_document(&**store, &keyspace, context.now());
+        let identity = membership.borrow().store_identity.clone();
+        let cached = cache.get(identity.as_ref());
+        let loaded = context.reload_document(&**store, &keyspace, cached, context.now());
         let mut delay = poll_interval;
         let mut listen_delay = Duration::ZERO;
         match loaded.await {
@@ -153,7 +161,9 @@ async fn follow_assignment(
                     listen_delay = IDLE_HINT_DELAY;
                 }
                 is_first_read = false;
-                if let Some(stored) = stored.filter(|stored| Some(stored.epoch) != known_epoch) {
+                if stored != last_read
+                    && let Some(stored) = &stored
+                {
                     match Document::decode(stored.epoch, &stored.document) {
                         Ok(document) => {
                             documents.send_replace(Some(Arc::new(Routes::new(document))));
@@ -164,6 +174,8 @@ async fn follow_assignment(
                     }
                 }
                 known_epoch = epoch;
+                cache.set(identity, stored.clone());
+                last_read = stored;
             }
             Err(error) => {
                 debug!(%keyspace, error = %error, "failed to read the assignment");

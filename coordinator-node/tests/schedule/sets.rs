@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::future::pending;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use coordinator_intercept::{Action, Call, intercept};
 use coordinator_node::__private::failure_reports;
 use coordinator_node::{
     BoxError, Node, RunOutcome, ScheduleError, ScheduleReport, ScheduleRow, ScheduleSet,
@@ -389,4 +391,36 @@ async fn only_the_current_planner_publishes_an_invalid_row() {
     assert_eq!(Vec::from_iter(tenants.invalid().await), ["b: acme"]);
     let failures = first.health().failures;
     assert!(failures.iter().all(|it| it.name != "schedules/reports"));
+}
+
+/// J9: neither a kept row nor an ordinary schedule with the set's prefix is a pending removal.
+#[tokio::test(start_paused = true)]
+async fn an_idle_planner_reads_the_catalog_once_a_minute() {
+    const YEARLY: &str = "0 0 1 6 *";
+    let tenants = Tenants::new([("acme", YEARLY), ("gone", YEARLY)]);
+    let reads = Arc::new(AtomicU32::new(0));
+    let counter = reads.clone();
+    let backend = intercept(tenants.fleet.store.connect("a"), move |call| {
+        if matches!(call, Call::List(table) if table.as_str() == "coordinator:schedules") {
+            counter.fetch_add(1, Ordering::Relaxed);
+        }
+        Action::Forward
+    });
+    let node = Node::builder("g").backend(backend).start().await.unwrap();
+    tokio::spawn(keep_removed(tenants.set(&node, "reports")).run(async |_| Ok(())));
+    tokio::spawn(node.schedule("reports/ordinary", YEARLY).run(async |_| Ok(())));
+    tenants.fleet.until(20.0).await;
+    tenants.list(&[("acme", YEARLY)]);
+    tenants.fleet.until(40.0).await;
+
+    reads.store(0, Ordering::Relaxed);
+    tenants.fleet.until(340.0).await;
+    let count = reads.swap(0, Ordering::Relaxed);
+    assert!((4..=5).contains(&count), "{count}");
+
+    // The interval doesn't delay the end of the time that the row is kept.
+    tenants.fleet.until(20.0 + KEEP).await;
+    assert!(tenants.report("gone").await.is_some());
+    tenants.fleet.until(32.0 + KEEP).await;
+    assert!(tenants.report("gone").await.is_none());
 }

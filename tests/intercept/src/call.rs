@@ -33,6 +33,7 @@ pub enum Call<'a> {
     Snapshot(&'a Group),
     MembersChanged(&'a Group),
 
+    /// Either `load` or `reload`.
     LoadAssignment(&'a Keyspace),
     Lead(&'a Keyspace),
     Swap(&'a Swap),

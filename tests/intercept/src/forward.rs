@@ -205,6 +205,9 @@ forward! {
         requests {
             load as load_assignment(group: &Group, keyspace: &Keyspace) -> Option<StoredDocument>
                 = Call::LoadAssignment(keyspace), keyspace.clone();
+            reload as reload_assignment(group: &Group, keyspace: &Keyspace, cached: &StoredDocument)
+                -> Option<StoredDocument>
+                = Call::LoadAssignment(keyspace), keyspace.clone();
             lead as lead(group: &Group, keyspace: &Keyspace, token: FencingToken) -> PlannerFence
                 = Call::Lead(keyspace), keyspace.clone();
             swap as swap(swap: &Swap) -> Swapped

@@ -112,6 +112,8 @@ crate::saboteurs! {
     large_documents_are_truncated = CutsDocuments => [too_large_a_document_is_rejected];
     /// Stores the document again when a client waits for a change.
     waiting_has_side_effects = HintsAreChanges => [hints_change_nothing];
+    /// Skips the download unless the stored epoch is higher, which hides data loss.
+    a_rollback_is_hidden = ReloadsOnlyNewer => [reloading_reuses_only_an_equal_epoch];
     /// Reports a different store ID for each connection.
     store_ids_differ_between_connections = StoresAreConnections => [members_and_assignments_are_one_store];
 }
@@ -291,6 +293,19 @@ impl AssignmentStore for Saboteur {
         let keyspace = &self.distort_keyspace(keyspace);
         let stored = self.inner.load(group, keyspace).await?;
         Ok(stored.map(|stored| self.report(group, keyspace, stored)))
+    }
+
+    async fn reload(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        cached: &StoredDocument,
+    ) -> Result<Option<StoredDocument>, AssignmentError> {
+        let is_reused = |stored: &StoredDocument| {
+            self.flaw == Flaw::ReloadsOnlyNewer && stored.epoch <= cached.epoch
+        };
+        let stored = self.load(group, keyspace).await?;
+        Ok(stored.map(|stored| if is_reused(&stored) { cached.clone() } else { stored }))
     }
 
     async fn lead(

@@ -54,7 +54,10 @@ impl Driver {
             beat,
             context.timing.ttl(),
         );
-        heartbeat.known = self.known_versions;
+        // Without known versions, the response includes a snapshot.
+        if !self.heartbeat_checks_expiry(now) {
+            heartbeat.known = self.known_versions;
+        }
         let identity = self.shared.state.borrow().store_identity.clone();
         let sent_profile_version = {
             let pending = self.shared.pending.lock();

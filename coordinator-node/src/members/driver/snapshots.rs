@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinator_core::machine::membership::MembershipEvent as Event;
-use coordinator_core::{MembershipError, Snapshot};
+use coordinator_core::{MembershipError, Moment, Snapshot};
 use tracing::debug;
 
 use super::Driver;
@@ -23,7 +23,14 @@ impl Driver {
     pub(super) fn on_snapshot_response(&mut self, answer: Result<Snapshot, MembershipError>) {
         self.reading_snapshot = false;
         match answer {
-            Ok(snapshot) => self.apply_snapshot(snapshot),
+            Ok(snapshot) => {
+                self.apply_snapshot(snapshot);
+                // Wait at least 10% of the TTL before the next check, in case the clocks differ.
+                let context = &self.shared.context;
+                let soonest = context.now() + context.timing.clock_check_interval();
+                self.expiry_check_at =
+                    self.expiry_check_at.map(|at| at.max(soonest + self.hint_delay));
+            }
             Err(error) => {
                 debug!(error = %error, "failed to read members");
                 let context = &self.shared.context;
@@ -47,18 +54,15 @@ impl Driver {
         self.known_versions = snapshot.versions;
         self.check_own_profile(&snapshot);
 
-        // Wait at least 10% of the TTL in case the clocks differ, and stagger the checks across
-        // members.
-        let soonest = now + self.shared.context.timing.clock_check_interval();
-        self.expiry_check_delay = expiry_check_delay(&snapshot);
+        // The hint delay staggers the checks across members.
         self.expiry_check_at =
-            self.expiry_check_delay.map(|delay| (now + delay).max(soonest) + self.hint_delay);
+            expiry_check_delay(&snapshot).map(|delay| now + delay + self.hint_delay);
 
         let member_id = &self.shared.context.member_id;
         let lower_ids = snapshot.live().filter(|member| member.id < *member_id).count();
         let rank = u32::try_from(lower_ids).unwrap_or(u32::MAX);
         let live = self.shared.publish_members(snapshot);
-        self.plan_expiry_check();
+        self.live_members = live;
         if !is_new {
             return;
         }
@@ -94,14 +98,27 @@ impl Driver {
         }
     }
 
-    /// Schedules the next check for expired members, if the roster is in use.
-    pub(super) fn plan_expiry_check(&mut self) {
-        if !self.shared.is_requested(MembershipRequest::Watch) {
-            self.expiry_check_at = None;
-        } else if self.expiry_check_at.is_none() {
-            let now = self.shared.context.now();
-            self.expiry_check_at = self.expiry_check_delay.map(|delay| now + delay);
-        }
+    /// Returns when to read the members because one may have expired. If that time has passed by
+    /// the roster's first use, the read is immediate (G3).
+    pub(super) fn next_expiry_check(&self) -> Option<Moment> {
+        // During an outage, the heartbeat's retries are enough for a roster that nobody reads.
+        let is_wanted = self.shared.is_requested(MembershipRequest::Watch)
+            || (self.prepares_first_read() && !self.recovery.is_failing());
+        self.expiry_check_at.filter(|_| is_wanted && !self.reading_snapshot)
+    }
+
+    /// Returns whether this heartbeat should fetch the members, because one could expire before the
+    /// next heartbeat. This replaces the separate check, unless a member has stopped responding.
+    pub(super) fn heartbeat_checks_expiry(&self, now: Moment) -> bool {
+        let next_heartbeat_at = now + self.shared.context.heartbeat_timing().renew_every();
+        self.prepares_first_read() && self.expiry_check_at.is_some_and(|at| at <= next_heartbeat_at)
+    }
+
+    /// Returns whether to keep the roster current although it isn't in use yet. That costs too much
+    /// in a large group, and is pointless for a lone member.
+    fn prepares_first_read(&self) -> bool {
+        (2..=UNDELAYED_MEMBERS).contains(&self.live_members)
+            && !self.shared.is_requested(MembershipRequest::Watch)
     }
 
     /// Starts waiting for a change hint from the store.

@@ -22,6 +22,10 @@ use crate::schedule::row::ScheduleRow;
 /// How long one refresh keeps starting removals, so that a large deletion doesn't delay other edits.
 const REMOVAL_TIME: Duration = Duration::from_secs(1);
 
+/// How long the planner relies on a catalog that needed no changes. A member can list a schedule
+/// after its row is gone, and nothing announces that.
+const CATALOG_INTERVAL: Duration = Duration::from_mins(1);
+
 /// A handle to a schedule set's stored state.
 pub(in crate::schedule) struct StoredSet {
     context: Arc<Context>,
@@ -31,7 +35,9 @@ pub(in crate::schedule) struct StoredSet {
 /// What happened to the schedule of a removed row.
 #[derive(Clone, Copy, PartialEq)]
 enum Removal {
-    /// It has a run in progress, or is an ordinary schedule that has the set's prefix.
+    /// It is an ordinary schedule that has the set's prefix.
+    NotInSet,
+    /// It has a run in progress.
     Skipped,
     Kept,
     Deleted,
@@ -77,11 +83,13 @@ impl StoredSet {
 
     /// Deletes the schedules that have been missing from `rows` for `keep`, and marks the other missing
     /// ones. A schedule that is still assigned, or that there is no time for, is left for a later call.
+    ///
+    /// Returns how long the next call can wait if the rows don't change.
     pub(in crate::schedule) async fn prune(
         &self,
         rows: &[ScheduleRow],
         keep: Duration,
-    ) -> Result<(), BoxError> {
+    ) -> Result<Duration, BoxError> {
         let mut missing = self.listings().await?;
         let mut returned = Vec::new();
         for row in rows {
@@ -96,22 +104,29 @@ impl StoredSet {
             info!(set = %self.name, "restored {} of rows that came back", schedule_count(returned.len()));
         }
         if missing.is_empty() {
-            return Ok(());
+            return Ok(CATALOG_INTERVAL);
         }
 
         let store = required_stores(&self.context)?.checkpoints;
         let reading = Reading::read(&self.context, store).await?;
         let now = reading.now();
+        let mut wait = CATALOG_INTERVAL;
         if !keep.is_zero() {
+            let deletions = missing.values().flatten().map(|at| later(*at, keep));
+            if let Some(next) = deletions.filter(|at| *at > now).min() {
+                wait = wait.min(next.duration_since(now).unsigned_abs());
+            }
             missing.retain(|_, removed_at| removed_at.is_none_or(|at| later(at, keep) <= now));
         }
         if missing.is_empty() {
-            return Ok(());
+            return Ok(wait);
         }
+        let candidates = missing.len();
         for name in self.assigned().await? {
             missing.remove(&name);
         }
-        Ok(self.remove(missing, keep, &reading).await?)
+        let not_in_set = self.remove(missing, keep, &reading).await?;
+        Ok(if not_in_set == candidates { wait } else { Duration::ZERO })
     }
 
     /// Returns the catalog's schedules that have the set's prefix, and when each was marked as removed.
@@ -128,12 +143,13 @@ impl StoredSet {
             .collect())
     }
 
+    /// Returns how many of the schedules turned out not to belong to the set.
     async fn remove(
         &self,
         schedules: BTreeMap<String, Option<Timestamp>>,
         keep: Duration,
         reading: &Reading,
-    ) -> Result<(), ScheduleError> {
+    ) -> Result<usize, ScheduleError> {
         let started = Instant::now();
         let results: Vec<_> = stream::iter(schedules)
             .take_while(|_| ready(started.elapsed() < REMOVAL_TIME))
@@ -165,7 +181,9 @@ impl StoredSet {
             let schedules = schedule_count(kept.len());
             info!(set = %self.name, "keeping {schedules} of removed rows for {keep:?}");
         }
-        results.into_iter().try_for_each(|result| result.map(drop))
+        let not_in_set = names_with(&[Removal::NotInSet]).len();
+        results.into_iter().try_for_each(|result| result.map(drop))?;
+        Ok(not_in_set)
     }
 
     async fn remove_one(
@@ -181,7 +199,7 @@ impl StoredSet {
             stored => stored?,
         };
         if !record.ledger.in_set {
-            return Ok(Removal::Skipped);
+            return Ok(Removal::NotInSet);
         }
         if is_kept {
             return Ok(Removal::Kept);

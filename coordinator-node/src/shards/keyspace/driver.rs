@@ -33,6 +33,7 @@ use crate::members::{MembershipState, TrustedIncarnation};
 use crate::runtime::call_slot::CallSlot;
 use crate::runtime::recovery::Recovery;
 use crate::runtime::watch;
+use crate::shards::document_cache::DocumentCache;
 use crate::shards::list_check::ListCheck;
 use crate::shards::planner;
 
@@ -77,6 +78,7 @@ pub(super) struct Driver {
     read_again: bool,
     read_at: Moment,
     known_epoch: Option<Epoch>,
+    cache: DocumentCache,
     hint: CallSlot<bool>,
     /// Whether the current or next read was triggered by a hint.
     read_after_hint: bool,
@@ -128,6 +130,7 @@ impl Driver {
             read_again: false,
             read_at: now,
             known_epoch: None,
+            cache: DocumentCache::default(),
             hint: CallSlot::new(),
             read_after_hint: false,
             eager_until: now,
@@ -265,6 +268,7 @@ impl Driver {
                 self.incarnation = Some(incarnation);
                 self.store_identity = state.store_identity;
                 self.known_epoch = None;
+                self.cache = DocumentCache::default();
                 if let Some(identity) = self.store_identity.clone() {
                     // A new incarnation hasn't acted on any document, so there is nothing to
                     // verify.

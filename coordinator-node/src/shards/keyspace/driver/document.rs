@@ -45,8 +45,11 @@ impl Driver {
         };
         self.read_again = false;
         let served = self.served.clone();
+        let cached = self.cache.get(Some(&identity)).cloned();
         self.reading.start(async move {
-            let read = served.context.load_document(&*served.store, &served.keyspace, now);
+            let store = &*served.store;
+            let read =
+                served.context.reload_document(store, &served.keyspace, cached.as_ref(), now);
             (identity, read.await)
         });
     }
@@ -71,6 +74,7 @@ impl Driver {
                     self.listen();
                     now + self.poll_interval(now)
                 };
+                self.cache.set(Some(identity.clone()), stored.clone());
                 self.apply_document(identity, stored);
             }
             Err(error) => {
