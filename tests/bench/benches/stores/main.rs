@@ -23,6 +23,8 @@ mod flow;
 #[cfg(unix)]
 mod growth;
 #[cfg(unix)]
+mod idle_set;
+#[cfg(unix)]
 mod items;
 #[cfg(all(unix, feature = "kubernetes"))]
 mod kubernetes;

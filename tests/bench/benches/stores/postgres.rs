@@ -25,7 +25,7 @@ use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill};
 
 pub(crate) use self::baseline_lock::BaselineLock;
 use crate::run::{Effort, Group};
-use crate::{crowd, exec_shards, growth, items, schedules, semaphore, sharded_topic};
+use crate::{crowd, exec_shards, growth, idle_set, items, schedules, semaphore, sharded_topic};
 
 /// Production settings, plus a higher connection limit and the statement statistics that the idle
 /// benchmarks need.
@@ -122,6 +122,7 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("exec/handoff", |bench| Box::pin(exec_shards::handoff(bench.effort, bench.namespace("exec")))),
     ("exec/idle", |bench| Box::pin(exec_shards::idle(bench.effort, bench.namespace("exec")))),
     ("semaphore", |bench| Box::pin(semaphore::measure(bench.effort, bench.namespace("semaphore")))),
+    ("idle-set", |bench| Box::pin(idle_set::measure(bench.namespace("idle_set")))),
     ("items", |bench| Box::pin(items::measure(bench.namespace("items")))),
     ("growth", |bench| Box::pin(growth::measure(bench.effort, bench.url(), backend_at))),
     ("members", |bench| Box::pin(crowd::measure(bench.effort, bench.url(), backend_at))),
