@@ -43,6 +43,8 @@ mod pages {
     mod postgres {}
     #[doc = include_str!("../../../docs/redis.md")]
     mod redis {}
+    #[doc = include_str!("../../../docs/schedule-sets.md")]
+    mod schedule_sets {}
     #[doc = include_str!("../../../docs/schedules.md")]
     mod schedules {}
     #[doc = include_str!("../../../docs/shards.md")]

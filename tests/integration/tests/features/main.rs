@@ -42,7 +42,7 @@ features! {
     [Yes, Yes,   Yes,   Yes,     Yes,     Yes,     Yes, Yes, Yes    ] shards::resize "Resizing a keyspace"
     [Yes, Yes,   Yes,   Yes,     Yes,     Yes,     Yes, Yes, Yes    ] schedules::schedule "[Schedules](schedules.md)"
     [Yes, Yes,   Yes,   Yes,     Yes,     Yes,     Yes, Yes, Yes    ] schedules::spread_schedule "Spread schedules"
-    [Yes, Yes,   Yes,   Yes,     Yes,     Yes,     Yes, Yes, Yes    ] schedules::schedule_set "[Schedule sets](schedules.md#a-schedule-per-tenant)"
+    [Yes, Yes,   Yes,   Yes,     Yes,     Yes,     Yes, Yes, Yes    ] schedules::schedule_set "[Schedule sets](schedule-sets.md)"
     [Yes, Yes,   SPILL, Yes,     Yes,     Yes,     Yes, No,  Yes    ] bus::live_bus "[Message bus](bus.md)"
     [No,  SPILL, SPILL, DURABLE, DURABLE, DURABLE, No,  No,  DURABLE] bus::durable_bus "Durable messages"
     [Yes, Yes,   SPILL, Yes,     Yes,     Yes,     Yes, No,  Yes    ] bus::sharded_topic "Sharded topics"
