@@ -1,6 +1,7 @@
 """Subscribing to a list of topics or channels."""
 
 import pickle
+from typing import get_type_hints
 
 import pytest
 
@@ -67,3 +68,15 @@ def test_a_message_is_still_a_tuple_of_three(blocking):
         message = messages.get(DEADLINE)
     assert message == Message(b"text", blocking.id, None) == (b"text", blocking.id, None)
     assert pickle.loads(pickle.dumps(message)).topic == "a"
+
+
+@pytest.mark.parametrize("incoming", [Message(b"", "a", None), Gap("slow", "a", 1)])
+def test_replace_keeps_the_topic(incoming):
+    incoming.topic = "orders"
+    changed = incoming._replace(origin="b")
+    assert (type(changed), changed.origin, changed.topic) == (type(incoming), "b", "orders")
+
+
+@pytest.mark.parametrize("kind", [Message, Gap])
+def test_the_annotations_match_the_tuple_fields(kind):
+    assert tuple(kind.__annotations__) == tuple(get_type_hints(kind)) == kind._fields

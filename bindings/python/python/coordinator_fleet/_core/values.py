@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -24,6 +24,25 @@ class Leader(NamedTuple):
     token: int
 
 
+_Class = TypeVar("_Class", bound=type[Any])
+
+
+def _with_topic(cls: _Class) -> _Class:
+    """Adapt a subclass of a named tuple to its extra `topic` attribute."""
+    fields: Any = cls.__base__
+
+    def replace(self: "Message | Gap", /, **changes: object) -> object:
+        topic = changes.pop("topic", self.topic)
+        copy = fields._replace(self, **changes)
+        copy.topic = topic
+        return copy
+
+    cls._replace = cls.__replace__ = replace
+    # Serialization libraries read a named tuple's fields from its annotations.
+    cls.__annotations__ = fields.__annotations__
+    return cls
+
+
 # `topic` isn't one of a message's or gap's tuple fields, so that programs can still unpack three.
 class _MessageFields(NamedTuple):
     payload: bytes
@@ -31,6 +50,7 @@ class _MessageFields(NamedTuple):
     cursor: str | None
 
 
+@_with_topic
 class Message(_MessageFields):
     """A message on `topic` from the member `origin`. Only a durable bus sets `cursor`."""
 
@@ -52,6 +72,7 @@ class _GapFields(NamedTuple):
     missing: int | None
 
 
+@_with_topic
 class Gap(_GapFields):
     """Messages on `topic` may have been lost, so reload any state that depends on them.
 
