@@ -88,10 +88,11 @@ pub(super) trait CallConnection: Send + Sync + 'static {
 
 /// The sending half of a subscriber connection. The caller applies timeouts.
 pub(super) trait SubscriptionSink: Send {
-    /// Subscribes or unsubscribes, and waits for the server's confirmation.
+    /// Subscribes or unsubscribes, and waits for the server's confirmation. `channels` must not be
+    /// empty. If the server refuses one channel, the others may or may not have changed.
     fn set_subscribed(
         &mut self,
-        channel: &Bytes,
+        channels: &[Bytes],
         subscribe: bool,
     ) -> impl Future<Output = Result<(), SubscribeError>> + Send;
 
@@ -118,6 +119,7 @@ pub(super) trait MessageStream: Send {
 }
 
 /// Why a subscription failed.
+#[derive(Clone)]
 pub(super) enum SubscribeError {
     /// The user lacks permission, or the sharded channel belongs to another node. The connection is
     /// still usable.

@@ -1,4 +1,4 @@
-//! The queue of subscribe and unsubscribe commands for a listener, which handles them in order.
+//! The queue of subscribe and unsubscribe commands for a listener, which keeps each channel's order.
 //!
 //! Commands are queued synchronously, before their confirmation is awaited. A caller can therefore
 //! update its own state and queue the matching command under one lock.

@@ -3,9 +3,15 @@
 //!
 //! An ACL denial on one channel doesn't affect the others. A new subscription without permission
 //! fails immediately. If permission is revoked later, the channel is retried periodically.
+//!
+//! Subscription changes are sent in batches. If the server refuses a batch, its channels are retried
+//! one at a time to find the cause. Unsubscribes are deferred, so that a backlog of them can't delay
+//! a new subscription.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::pin::pin;
+use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +23,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::dialer::Dialer;
 use super::library::{Connector, MessageStream as _, SubscribeError, SubscriptionSink};
-use super::listener_command::{ListenerCommand, command_queue};
+use super::listener_command::{ListenerCommand, Reply, command_queue};
 use super::{EventSender, ListenEvent, Listener, PubSubMode, event_queue};
 use crate::store_error::is_denied;
 
@@ -27,6 +33,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(500));
 /// How often to retry a denied channel.
 pub(super) const RETRY_DENIED_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum number of plain channels to change in one round trip.
+const MAX_BATCH: usize = 256;
 const CLOSED: &str = "the node that opened this backend has shut down";
 
 /// Connects and spawns a task that runs until the listener is dropped.
@@ -45,6 +53,7 @@ pub(super) async fn open<C: Connector>(
         dialer,
         mode,
         channels: BTreeSet::new(),
+        leaving: BTreeMap::new(),
         denied: BTreeSet::new(),
         commands,
         events: event_sender,
@@ -59,6 +68,9 @@ struct ListenerTask<C> {
     mode: PubSubMode,
     /// The channels that are subscribed, or will be after reconnecting.
     channels: BTreeSet<Bytes>,
+    /// Unwanted channels that the current connection is still subscribed to, with the reply to each
+    /// one's unsubscribe command.
+    leaving: BTreeMap<Bytes, Reply>,
     /// Previously subscribed channels for which permission was revoked.
     denied: BTreeSet<Bytes>,
     commands: mpsc::UnboundedReceiver<ListenerCommand>,
@@ -130,9 +142,12 @@ impl<C: Connector> ListenerTask<C> {
             tokio::select! {
                 forwarded = stream.forward(&self.events) => forwarded?,
                 command = self.commands.recv() => match command {
-                    Some(command) => self.handle_command(&mut connection, command).await?,
+                    Some(command) => self.handle_commands(&mut connection, command).await?,
                     None => return Ok(()),
                 },
+                () = ready(()), if !self.leaving.is_empty() => {
+                    self.unsubscribe(&mut connection, self.batch_size()).await?;
+                }
                 _ = probes.tick() => self.probe(&mut connection, PROBE_TIMEOUT).await?,
                 Ok(()) = self.silences.changed() => {
                     self.probe(&mut connection, PATIENCE).await?;
@@ -188,8 +203,38 @@ impl<C: Connector> ListenerTask<C> {
     /// `Connected` must be delivered first.
     async fn connect(&mut self) -> Result<Connection<C>, StoreError> {
         let (mut sink, stream) = self.dialer.listen(self.mode).await?;
-        for channel in self.channels.clone() {
-            match self.with_timeout(sink.set_subscribed(&channel, true)).await {
+        self.leaving.clear();
+        let channels: Vec<Bytes> = self.channels.iter().cloned().collect();
+        for batch in channels.chunks(self.batch_size()) {
+            if batch.len() > 1 {
+                match self.with_timeout(sink.set_subscribed(batch, true)).await {
+                    Ok(()) => continue,
+                    Err(SubscribeError::Refused(_)) => {}
+                    Err(SubscribeError::Broken(error)) => return Err(error),
+                }
+            }
+            self.resubscribe_each(&mut sink, batch).await?;
+        }
+        Ok((sink, stream))
+    }
+
+    /// Returns how many channels to change in one round trip. Sharded channels aren't batched,
+    /// because a moved slot can close the connection without identifying its channel.
+    fn batch_size(&self) -> usize {
+        match self.mode {
+            PubSubMode::Plain => MAX_BATCH,
+            PubSubMode::Sharded => 1,
+        }
+    }
+
+    /// Resubscribes to one channel at a time. Returns an error only if the connection broke.
+    async fn resubscribe_each(
+        &mut self,
+        sink: &mut C::Sink,
+        channels: &[Bytes],
+    ) -> Result<(), StoreError> {
+        for channel in channels.iter().cloned() {
+            match self.with_timeout(sink.set_subscribed(slice::from_ref(&channel), true)).await {
                 Ok(()) => {}
                 Err(SubscribeError::Refused(why)) if is_denied(&why) => {
                     self.channels.remove(&channel);
@@ -208,7 +253,7 @@ impl<C: Connector> ListenerTask<C> {
                 }
             }
         }
-        Ok((sink, stream))
+        Ok(())
     }
 
     /// Drops a sharded channel whose slot may have moved.
@@ -218,22 +263,71 @@ impl<C: Connector> ListenerTask<C> {
         self.events.send(ListenEvent::SlotMoved(channel));
     }
 
-    /// Runs a command. Returns an error only if the connection broke.
-    async fn handle_command(
+    /// Runs `first` and the commands queued behind it, up to one batch of subscribes. Returns an
+    /// error only if the connection broke.
+    async fn handle_commands(
         &mut self,
         connection: &mut Connection<C>,
-        command: ListenerCommand,
+        first: ListenerCommand,
     ) -> Result<(), StoreError> {
-        let result = self.set_subscribed(connection, command.channel, command.subscribe).await;
-        let (connection_status, reply) = match result {
-            Ok(()) => (Ok(()), Ok(())),
-            Err(SubscribeError::Refused(error)) => (Ok(()), Err(error)),
-            Err(SubscribeError::Broken(error)) => (Err(error.clone()), Err(error)),
-        };
-        if let Err(Err(error)) = command.reply.send(reply) {
-            tracing::debug!(?error, "background subscription change failed");
+        let mut batch: Vec<ListenerCommand> = Vec::new();
+        let mut next = Some(first);
+        // Stop at an unsubscribe from one of the batch's channels, which must run after the batch.
+        while let Some(command) = next.take_if(|command| {
+            command.subscribe || batch.iter().all(|other| other.channel != command.channel)
+        }) {
+            if command.subscribe {
+                batch.push(command);
+            } else {
+                self.leave(command);
+            }
+            if batch.len() < self.batch_size() {
+                next = self.commands.try_recv().ok();
+            }
         }
-        connection_status
+
+        let count = batch.len();
+        let status = self.subscribe_batch(connection, batch).await;
+        if let Some(command) = next {
+            self.leave(command);
+        }
+        status?;
+        // Keep pace, so that constant subscribing can't grow the backlog.
+        self.unsubscribe(connection, count).await
+    }
+
+    /// Defers an unsubscribe command.
+    fn leave(&mut self, ListenerCommand { channel, reply, .. }: ListenerCommand) {
+        self.end_denial(&channel);
+        if self.channels.remove(&channel) {
+            self.leaving.insert(channel, reply);
+        } else {
+            // If subscribing failed, there is nothing to undo on the server.
+            reply.send(Ok(())).ok();
+        }
+    }
+
+    /// Runs subscribe commands and replies to each. Returns an error only if the connection broke.
+    async fn subscribe_batch(
+        &mut self,
+        connection: &mut Connection<C>,
+        batch: Vec<ListenerCommand>,
+    ) -> Result<(), StoreError> {
+        let channels: Vec<Bytes> = batch.iter().map(|command| command.channel.clone()).collect();
+        let mut batch_result = self.subscribe(connection, &channels).await;
+        for command in batch {
+            let result = match &batch_result {
+                Err(SubscribeError::Refused(_)) if channels.len() > 1 => {
+                    self.subscribe(connection, slice::from_ref(&command.channel)).await
+                }
+                result => result.clone(),
+            };
+            if matches!(result, Err(SubscribeError::Broken(_))) {
+                batch_result.clone_from(&result);
+            }
+            respond(command.reply, result);
+        }
+        connection_status(batch_result)
     }
 
     async fn probe(
@@ -243,7 +337,8 @@ impl<C: Connector> ListenerTask<C> {
     ) -> Result<(), StoreError> {
         // The reply arrives after any messages that the server is still sending.
         let received = || self.events.received();
-        let probed = timeout_without_progress(limit, received, sink.probe(self.channels.len()));
+        let subscribed = self.channels.len() + self.leaving.len();
+        let probed = timeout_without_progress(limit, received, sink.probe(subscribed));
         self.while_forwarding(stream, probed)
             .await?
             .ok_or_else(|| StoreError::unavailable("liveness probe timed out"))?
@@ -252,35 +347,55 @@ impl<C: Connector> ListenerTask<C> {
     /// Retries denied channels. Returns an error only if the connection broke.
     async fn retry_denied(&mut self, connection: &mut Connection<C>) -> Result<(), StoreError> {
         for channel in self.denied.clone() {
-            match self.set_subscribed(connection, channel, true).await {
-                Ok(()) | Err(SubscribeError::Refused(_)) => {}
-                Err(SubscribeError::Broken(error)) => return Err(error),
-            }
+            connection_status(self.subscribe(connection, &[channel]).await)?;
         }
         Ok(())
+    }
+
+    async fn subscribe(
+        &mut self,
+        connection: &mut Connection<C>,
+        channels: &[Bytes],
+    ) -> Result<(), SubscribeError> {
+        self.set_subscribed(connection, channels, true).await?;
+        for channel in channels {
+            self.end_denial(channel);
+            if let Some(superseded) = self.leaving.remove(channel) {
+                respond(superseded, Ok(()));
+            }
+            self.channels.insert(channel.clone());
+        }
+        Ok(())
+    }
+
+    /// Unsubscribes from up to `limit` unwanted channels. Returns an error only if the connection
+    /// broke.
+    async fn unsubscribe(
+        &mut self,
+        connection: &mut Connection<C>,
+        limit: usize,
+    ) -> Result<(), StoreError> {
+        let (channels, replies): (Vec<_>, Vec<_>) =
+            (0..limit).map_while(|_| self.leaving.pop_first()).unzip();
+        let result = self.set_subscribed(connection, &channels, false).await;
+        for reply in replies {
+            respond(reply, result.clone());
+        }
+        connection_status(result)
     }
 
     async fn set_subscribed(
         &mut self,
         (sink, stream): &mut Connection<C>,
-        channel: Bytes,
+        channels: &[Bytes],
         subscribe: bool,
     ) -> Result<(), SubscribeError> {
-        // Clear the state even if unsubscribing fails, so that a later denial is reported again.
-        if !subscribe {
-            self.end_denial(&channel);
-            // If subscribing failed, there is nothing to undo on the server.
-            if !self.channels.remove(&channel) {
-                return Ok(());
-            }
+        // `UNSUBSCRIBE` without arguments would drop every channel.
+        if channels.is_empty() {
+            return Ok(());
         }
-        let request = self.with_timeout(sink.set_subscribed(&channel, subscribe));
-        self.while_forwarding(stream, request).await.map_err(SubscribeError::Broken)??;
-        if subscribe {
-            self.end_denial(&channel);
-            self.channels.insert(channel);
-        }
-        Ok(())
+        let request = self.with_timeout(sink.set_subscribed(channels, subscribe));
+        self.while_forwarding(stream, request).await.map_err(SubscribeError::Broken)?
     }
 
     fn end_denial(&mut self, channel: &Bytes) {
@@ -324,5 +439,21 @@ impl<C: Connector> ListenerTask<C> {
         lenient_timeout(self.dialer.limits().connect, request).await.map_err(|_| {
             SubscribeError::Broken(StoreError::unavailable("subscription request timed out"))
         })?
+    }
+}
+
+fn respond(reply: Reply, result: Result<(), SubscribeError>) {
+    let result =
+        result.map_err(|(SubscribeError::Refused(error) | SubscribeError::Broken(error))| error);
+    if let Err(Err(error)) = reply.send(result) {
+        tracing::debug!(?error, "background subscription change failed");
+    }
+}
+
+/// Returns an error only if the connection broke.
+fn connection_status(result: Result<(), SubscribeError>) -> Result<(), StoreError> {
+    match result {
+        Ok(()) | Err(SubscribeError::Refused(_)) => Ok(()),
+        Err(SubscribeError::Broken(error)) => Err(error),
     }
 }

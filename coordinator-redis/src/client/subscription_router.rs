@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator_backend_kit::StoreError;
-use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered, SelectAll, unfold};
+use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep_until};
 
 use super::listener_command::{ListenerCommand, Reply, command_queue};
@@ -214,9 +215,22 @@ impl SubscriptionRouter {
                         continue;
                     }
                 }
-                Some(completion) = self.in_flight.next() => self.handle_completion(completion),
+                Some(completion) = self.in_flight.next() => {
+                    self.handle_completion(completion);
+                    // Reconciling visits every channel, so handle all that are ready first.
+                    while let Some(Some(completion)) =
+                        unconstrained(self.in_flight.next()).now_or_never()
+                    {
+                        self.handle_completion(completion);
+                    }
+                }
                 command = commands.recv() => match command {
-                    Some(command) => self.handle_command(command),
+                    Some(command) => {
+                        self.handle_command(command);
+                        while let Ok(command) = commands.try_recv() {
+                            self.handle_command(command);
+                        }
+                    }
                     None => return,
                 },
                 outcome = changed.changed() => match outcome {

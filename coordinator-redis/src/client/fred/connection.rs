@@ -211,13 +211,13 @@ impl Connection {
 
     /// Sends the request when first polled, without waiting for a reply. Never completes if the
     /// connection is closed. See [`super::listen_connection`].
-    pub(super) fn set_subscribed(&self, channel: Bytes, subscribe: bool) -> Boxed<'_, ()> {
+    pub(super) fn set_subscribed(&self, channels: Vec<Bytes>, subscribe: bool) -> Boxed<'_, ()> {
         Box::pin(async move {
-            let channel = text(channel)?;
+            let channels = channels.into_iter().map(text).collect::<Result<Vec<_>, _>>()?;
             if subscribe {
-                self.client.subscribe(channel).await
+                self.client.subscribe(channels).await
             } else {
-                self.client.unsubscribe(channel).await
+                self.client.unsubscribe(channels).await
             }
         })
     }

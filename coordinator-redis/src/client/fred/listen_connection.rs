@@ -100,17 +100,23 @@ impl SubscriptionSink for Sink {
     /// For plain channels, any error other than an ACL denial breaks the connection.
     async fn set_subscribed(
         &mut self,
-        channel: &Bytes,
+        channels: &[Bytes],
         subscribe: bool,
     ) -> Result<(), SubscribeError> {
         let ended = self.connection.ended();
         // Boxed because `fred`'s futures are large.
         let request = Box::pin(async {
-            match (self.mode, subscribe) {
-                (PubSubMode::Plain, _) => self.set_plain(channel, subscribe).await,
-                (PubSubMode::Sharded, true) => self.subscribe_sharded(channel).await,
-                (PubSubMode::Sharded, false) => self.unsubscribe_sharded(channel).await,
+            if self.mode == PubSubMode::Plain {
+                return self.set_plain(channels, subscribe).await;
             }
+            for channel in channels {
+                if subscribe {
+                    self.subscribe_sharded(channel).await?;
+                } else {
+                    self.unsubscribe_sharded(channel).await?;
+                }
+            }
+            Ok(())
         });
         let result = tokio::select! {
             biased;
@@ -154,11 +160,11 @@ impl SubscriptionSink for Sink {
 }
 
 impl Sink {
-    async fn set_plain(&mut self, channel: &Bytes, subscribe: bool) -> Result<(), StoreError> {
+    async fn set_plain(&mut self, channels: &[Bytes], subscribe: bool) -> Result<(), StoreError> {
         // The `PING` must immediately follow the request.
         let (sent, confirmed) = tokio::join!(
             biased;
-            self.connection.set_subscribed(channel.clone(), subscribe),
+            self.connection.set_subscribed(channels.to_vec(), subscribe),
             confirm(&self.connection, &mut self.last_ping),
         );
         sent.map_err(StoreError::unavailable)?;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use coordinator_backend_kit::{Mutex, StoreError};
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use redis::aio::{MultiplexedConnection, PubSubSink, PubSubStream};
 use redis::{PushInfo, PushKind, RedisError, Value};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -49,28 +50,21 @@ fn take_pending(unsubscribing: &PendingUnsubscribes, channel: &[u8]) -> bool {
 impl SubscriptionSink for Sink {
     async fn set_subscribed(
         &mut self,
-        channel: &Bytes,
+        channels: &[Bytes],
         subscribe: bool,
     ) -> Result<(), SubscribeError> {
-        let failed = |error| classify(error, PubSubMode::Plain);
         match self {
-            Self::Plain(sink) if subscribe => sink.subscribe(&**channel).await.map_err(failed),
-            Self::Plain(sink) => sink.unsubscribe(&**channel).await.map_err(failed),
-            Self::Sharded { connection, .. } if subscribe => {
-                let reply = send(connection, "SSUBSCRIBE", channel).await?;
-                check_confirmation(&reply, &PushKind::SSubscribe, channel)
-            }
+            Self::Plain(sink) => set_plain(sink, channels, subscribe).await,
             Self::Sharded { connection, unsubscribing } => {
-                unsubscribing.lock().push(channel.to_vec());
-                match send(connection, "SUNSUBSCRIBE", channel).await {
-                    Ok(reply) => check_confirmation(&reply, &PushKind::SUnsubscribe, channel),
-                    // The slot has moved, so the subscription is already gone.
-                    Err(SubscribeError::Refused(_)) => {
-                        take_pending(unsubscribing, channel);
-                        Ok(())
+                for channel in channels {
+                    if subscribe {
+                        let reply = send(connection, "SSUBSCRIBE", channel).await?;
+                        check_confirmation(&reply, &PushKind::SSubscribe, channel)?;
+                    } else {
+                        unsubscribe_sharded(connection, unsubscribing, channel).await?;
                     }
-                    Err(broken @ SubscribeError::Broken(_)) => Err(broken),
                 }
+                Ok(())
             }
         }
     }
@@ -90,6 +84,42 @@ impl SubscriptionSink for Sink {
 }
 
 const UNEXPECTED_UNSUBSCRIBE: &str = "the server dropped a subscription unexpectedly";
+
+/// Pipelines one command per channel, because some versions of the crate expect exactly one
+/// confirmation per command.
+async fn set_plain(
+    sink: &PubSubSink,
+    channels: &[Bytes],
+    subscribe: bool,
+) -> Result<(), SubscribeError> {
+    let mut requests = Vec::new();
+    for channel in channels {
+        let mut sink = sink.clone();
+        let channel = channel.as_ref();
+        requests.push(async move {
+            if subscribe { sink.subscribe(channel).await } else { sink.unsubscribe(channel).await }
+        });
+    }
+    let replies: Result<(), RedisError> = join_all(requests).await.into_iter().collect();
+    replies.map_err(|error| classify(error, PubSubMode::Plain))
+}
+
+async fn unsubscribe_sharded(
+    connection: &mut MultiplexedConnection,
+    unsubscribing: &PendingUnsubscribes,
+    channel: &Bytes,
+) -> Result<(), SubscribeError> {
+    unsubscribing.lock().push(channel.to_vec());
+    match send(connection, "SUNSUBSCRIBE", channel).await {
+        Ok(reply) => check_confirmation(&reply, &PushKind::SUnsubscribe, channel),
+        // The slot has moved, so the subscription is already gone.
+        Err(SubscribeError::Refused(_)) => {
+            take_pending(unsubscribing, channel);
+            Ok(())
+        }
+        Err(broken @ SubscribeError::Broken(_)) => Err(broken),
+    }
+}
 
 async fn send(
     connection: &mut MultiplexedConnection,

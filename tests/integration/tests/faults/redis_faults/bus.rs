@@ -2,6 +2,7 @@
 
 mod disconnects;
 mod large;
+mod many_topics;
 mod permissions;
 mod publishers;
 mod streams;

@@ -22,7 +22,7 @@ pub(super) async fn bus(url: &str) -> Tested<Arc<dyn ClusterBus>> {
 }
 
 /// Restricts the guest user to these topics.
-async fn admit(server: &Redis, sandbox: &Sandbox, topics: &[&Topic]) -> Tested {
+pub(super) async fn admit(server: &Redis, sandbox: &Sandbox, topics: &[&Topic]) -> Tested {
     let ours = sandbox.name();
     let mut rule = vec!["ACL".to_owned(), "SETUSER".to_owned(), "guest".to_owned()];
     let permissions = ["on", ">open-sesame", "~*", "+@all", "resetchannels"];
@@ -57,7 +57,7 @@ async fn until_message(feed: &mut Box<dyn Feed>, before: &mut Vec<FeedEvent>) ->
 }
 
 /// Collects events up to and including the next `Connected`.
-async fn until_connected(feed: &mut Box<dyn Feed>) -> Tested<Vec<FeedEvent>> {
+pub(super) async fn until_connected(feed: &mut Box<dyn Feed>) -> Tested<Vec<FeedEvent>> {
     let mut reported = Vec::new();
     while reported.last() != Some(&FeedEvent::Connected) {
         let Some(event) = timeout(LONG, feed.next()).await? else {
