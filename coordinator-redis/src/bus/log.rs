@@ -14,6 +14,7 @@ use bytes::Bytes;
 use coordinator_backend_kit::StoreError;
 use coordinator_core::Topic;
 use coordinator_core::relay::Packer;
+use tokio::sync::Semaphore;
 
 use super::database::DatabaseHeader;
 use crate::connections::Connections;
@@ -25,6 +26,9 @@ use position::{EntryId, LogPosition};
 use rotation::Rotation;
 pub(super) use stream_inbox::LogRouter;
 
+/// A reconnect reads every topic. This limit keeps those reads from queuing ahead of publishes and
+/// renewals on the shared connection.
+const MAX_READS: usize = 64;
 /// Packets up to this size are sent inside the entry's notice. Larger ones must be read from the
 /// stream.
 const MAX_NOTICE_BYTES: usize = 64 * 1024;
@@ -48,6 +52,8 @@ pub(super) struct Log {
     retention: Duration,
     max_entries: u64,
     rotation: Rotation,
+    /// Limits the reads in flight.
+    reads: Semaphore,
     /// Ensures that the `retention` mismatch warning is logged only once per backend.
     retention_warning: Once,
     /// Ensures that the `log_entries` mismatch warning is logged only once per backend.
@@ -80,6 +86,12 @@ impl Log {
             retention: connections.config.retention.min(MAX_RETENTION),
             max_entries: connections.config.log_entries.min(MAX_ENTRIES),
             rotation: Rotation::new(connections.runtime.clone()),
+            // In a cluster, one unresponsive node would hold every permit and block the others.
+            reads: Semaphore::new(if connections.client.is_cluster() {
+                Semaphore::MAX_PERMITS
+            } else {
+                MAX_READS
+            }),
             connections,
             database,
             retention_warning: Once::new(),
@@ -170,6 +182,7 @@ impl Log {
 
     /// Reads a page of entries, starting at `from` (inclusive).
     pub(super) async fn read(&self, topic: &Topic, from: EntryId) -> Result<Page, StoreError> {
+        let _permit = self.reads.acquire().await.map_err(StoreError::unavailable)?;
         let args =
             vec![from.to_string().into(), PAGE_BYTES.to_string().into(), self.metadata_lifetime()];
         let reply = self.run(&READ, topic, args, PAGE_BYTES).await?;
