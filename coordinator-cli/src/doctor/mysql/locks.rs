@@ -22,6 +22,10 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 const SAMPLE_ROWS: &str =
     "SELECT HEX(id) FROM {p}_record WHERE kind IN ('lease', 'member') LIMIT 3";
 
+/// Returns a row if commits wait for a replica. MySQL 8.0.26 renamed the variable.
+const SEMISYNCHRONOUS: &str = "SHOW GLOBAL VARIABLES WHERE Value = 'ON' AND Variable_name IN \
+    ('rpl_semi_sync_master_enabled', 'rpl_semi_sync_source_enabled')";
+
 const UNREADABLE: &str = "the server's sessions can't be read";
 const LIST_SESSIONS: &str = "run `SHOW FULL PROCESSLIST` as an administrator";
 
@@ -50,9 +54,13 @@ pub(super) async fn examine(report: &mut Report, probe: &mut Probe) -> Result<bo
         }
         Writes::Free => {
             examine_rows(report, probe).await?;
+            note_hidden_commits(report, probe).await?;
             return Ok(false);
         }
-        Writes::Untested => return Ok(false),
+        Writes::Untested => {
+            note_hidden_commits(report, probe).await?;
+            return Ok(false);
+        }
     };
     let symptom = match &table {
         Some(table) => format!("`{table}` is locked"),
@@ -102,6 +110,22 @@ pub(super) async fn examine(report: &mut Report, probe: &mut Probe) -> Result<bo
         .means(format!("{EFFECT} The remaining checks were not run."))
         .fix(fix.join("; "));
     Ok(true)
+}
+
+/// Adds a note if commits could be waiting for a replica in sessions that this user can't see.
+async fn note_hidden_commits(report: &mut Report, probe: &mut Probe) -> Result<()> {
+    let is_enabled =
+        probe.query(SEMISYNCHRONOUS).await?.rows().is_some_and(|rows| !rows.is_empty());
+    if is_enabled && !Sessions::read(probe).await?.sees_everyone {
+        report
+            .note(
+                "writes",
+                "semisynchronous replication is on, but other users' sessions are hidden",
+            )
+            .means("If their commits are waiting for a replica, `doctor` can't detect the stall.")
+            .fix(format!("grant `PROCESS`, or {LIST_SESSIONS}"));
+    }
+    Ok(())
 }
 
 /// Finds a transaction that has locked a table row by row, as `CREATE TABLE … AS SELECT` does.

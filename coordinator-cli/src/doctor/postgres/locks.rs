@@ -50,6 +50,10 @@ struct Session {
 struct Sessions {
     by_pid: BTreeMap<i32, Session>,
     standbys: Standbys,
+    /// The `application_name` of Coordinator's sessions.
+    own_application: String,
+    /// The sessions that have locked rows but no table, as Coordinator's commits do.
+    row_holders: BTreeSet<i32>,
 }
 
 /// Returns whether a table is locked, in which case reading it could block.
@@ -60,7 +64,7 @@ pub(super) async fn examine(
     standbys: Standbys,
 ) -> Result<bool> {
     let mut locks = lasting_locks(probe, config).await?;
-    let sessions = Sessions::read(probe, standbys).await?;
+    let sessions = Sessions::read(probe, config, standbys, &locks).await?;
     // A process terminates its own stalled sessions, so a holder may be gone by now.
     locks.retain(|lock| !lock.is_row || sessions.by_pid.contains_key(&lock.pid));
     if locks.is_empty() {
@@ -191,16 +195,33 @@ fn privilege_hint(sessions: &[&Session]) -> Option<&'static str> {
 }
 
 impl Sessions {
-    async fn read(probe: &Probe, standbys: Standbys) -> Result<Self> {
+    async fn read(
+        probe: &Probe,
+        config: &PostgresConfig,
+        standbys: Standbys,
+        locks: &[Lock],
+    ) -> Result<Self> {
         let sessions: Vec<Session> = rows(probe, include_str!("lock_sessions.sql")).await?;
         let by_pid = sessions.into_iter().map(|session| (session.pid, session)).collect();
-        Ok(Self { by_pid, standbys })
+        let row_holders = locks
+            .chunk_by(|a, b| a.pid == b.pid)
+            .filter(|locks| locks.iter().all(|lock| lock.is_row))
+            .map(|locks| locks[0].pid)
+            .collect();
+        Ok(Self { by_pid, standbys, own_application: config.application_name.clone(), row_holders })
     }
 
-    /// Returns whether a session can't commit until a standby responds.
+    /// Returns whether a session can't commit until a standby responds. If its state is hidden, this
+    /// is only inferred for a session that looks like one of Coordinator's commits.
     fn is_stalled(&self, pid: i32) -> bool {
+        let looks_like_commit = self.is_own(pid) || self.row_holders.contains(&pid);
         self.by_pid.get(&pid).is_some_and(|session| session.awaits_standby)
-            || (self.is_hidden(pid) && self.standbys.are_missing())
+            || (looks_like_commit && self.is_hidden(pid) && self.standbys.are_missing())
+    }
+
+    fn is_own(&self, pid: i32) -> bool {
+        let application = self.by_pid.get(&pid).and_then(|session| session.application.as_ref());
+        application == Some(&self.own_application)
     }
 
     fn is_hidden(&self, pid: i32) -> bool {
@@ -208,12 +229,15 @@ impl Sessions {
     }
 
     fn how_to_end(&self, pid: i32) -> String {
+        let may_be_stalled = self.is_hidden(pid) && self.standbys.are_required();
         if pid == PREPARED {
             "run `commit prepared` or `rollback prepared`".to_owned()
-        } else if self.is_hidden(pid) && self.standbys.are_required() {
+        } else if may_be_stalled && self.is_own(pid) {
             "check whether commits are stalled, waiting for a synchronous standby".to_owned()
         } else {
-            format!("run `select pg_terminate_backend({pid})`")
+            let caveat =
+                if may_be_stalled { " unless it is waiting for a synchronous standby" } else { "" };
+            format!("run `select pg_terminate_backend({pid})`{caveat}")
         }
     }
 

@@ -129,6 +129,18 @@ fn commits_that_wait_for_a_standby_are_stalled_and_must_not_be_terminated() {
     server.set(&[("synchronous_standby_names", "*")]).unwrap();
     server.reload().unwrap();
     until("pg_stat_replication where sync_state = 'sync'");
+    // `app` can't see this session's state, but it is a real blocker.
+    let blocker_is_named = |sql: &str| {
+        let (mut blocker, name) = holder(&server, sql);
+        let text = run(&["doctor", "--json", "--backend", &app], 1);
+        let advice = format!("pg_terminate_backend({})", name.trim_start_matches("pid ").trim());
+        assert!(text.contains(&advice) && !text.contains("don't terminate"), "{text}");
+        blocker.send("rollback; select 'released';\n");
+        blocker.after("released");
+    };
+    blocker_is_named("update coordinator.row_lease set key = key");
+    blocker_is_named("lock coordinator.row_lease");
+
     // A standby that hangs still looks connected.
     standby.freeze().unwrap();
     let _unrelated = session(&server, "create table orders ()");
@@ -139,7 +151,10 @@ fn commits_that_wait_for_a_standby_are_stalled_and_must_not_be_terminated() {
         "commits are stalled",
     );
 
-    let _renewal = session(&server, "update coordinator.row_lease set key = key");
+    let _renewal = session(
+        &server,
+        "set application_name = coordinator; update coordinator.row_lease set key = key",
+    );
     until("pg_stat_activity where wait_event = 'SyncRep' and query like 'update%'");
     expect(&url, "stay locked because commits are stalled");
     // This role can't see what the session is waiting for.
@@ -148,9 +163,11 @@ fn commits_that_wait_for_a_standby_are_stalled_and_must_not_be_terminated() {
     psql(&server, "select pg_terminate_backend(pid) from pg_stat_replication");
     until("pg_database where not exists (select from pg_stat_replication)");
     expect(&app, "stay locked because commits are stalled");
+    blocker_is_named("lock coordinator.member");
     let _vacuum = session(&server, "vacuum full coordinator.row_lease");
     until_waiting(&server, "relation", 1);
     expect(&url, "running VACUUM");
+    expect(&app, "don't terminate");
     standby.thaw().unwrap();
 }
 
