@@ -40,6 +40,9 @@ pub const POOL_PARAMETERS: &[&str] = &[
     "charset",
 ];
 
+const URL_SYNTAX: &str = "start the parameters with `?`, and separate them with `&`";
+const KEY_VALUE_SYNTAX: &str = "separate parameters with spaces, and write an empty value as `''`";
+
 /// A mistake in a URL. It never contains a password.
 #[derive(Debug, thiserror::Error)]
 pub enum UrlError {
@@ -63,7 +66,11 @@ pub type UrlResult<T = ()> = Result<T, UrlError>;
 /// The parameters that haven't been taken yet, in order.
 #[derive(Default)]
 #[allow(missing_debug_implementations, reason = "contains passwords")]
-pub struct Query(Vec<Parameter<String>>);
+pub struct Query {
+    parameters: Vec<Parameter<String>>,
+    /// Whether these come from a Postgres `key=value` string, which needs different advice.
+    is_key_value: bool,
+}
 
 /// One parameter.
 #[allow(missing_debug_implementations, reason = "may be a password")]
@@ -91,9 +98,14 @@ impl Query {
         query
     }
 
+    /// Returns an empty list for the parameters of a `key=value` string.
+    pub fn for_key_value_string() -> Self {
+        Self { parameters: Vec::new(), is_key_value: true }
+    }
+
     /// Takes values with invalid escapes literally.
     pub fn lenient(mut self) -> Self {
-        for parameter in &mut self.0 {
+        for parameter in &mut self.parameters {
             parameter.is_malformed = false;
         }
         self
@@ -101,33 +113,36 @@ impl Query {
 
     /// Appends a parameter that is already decoded.
     pub fn push(&mut self, name: &str, value: String, source: &str) -> &mut Parameter<String> {
-        let follows_password =
-            self.0.last().is_some_and(|last| last.follows_password || is_password(&last.name));
-        let index = self.0.len();
-        self.0.push(Parameter {
+        let follows_password = self
+            .parameters
+            .last()
+            .is_some_and(|last| last.follows_password || is_password(&last.name));
+        let index = self.parameters.len();
+        self.parameters.push(Parameter {
             name: name.to_owned(),
             value,
             source: source.to_owned(),
             is_malformed: false,
             follows_password,
         });
-        &mut self.0[index]
+        &mut self.parameters[index]
     }
 
     /// Returns whether a parameter is present.
     pub fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|parameter| parameter.name == name)
+        self.parameters.iter().any(|parameter| parameter.name == name)
     }
 
     /// Returns the remaining parameters as they were written.
     pub fn join(&self, separator: &str) -> String {
-        let sources: Vec<_> = self.0.iter().map(|parameter| parameter.source.as_str()).collect();
+        let sources: Vec<_> =
+            self.parameters.iter().map(|parameter| parameter.source.as_str()).collect();
         sources.join(separator)
     }
 
     /// Replaces the first name of each pair with the second.
     pub fn rename(&mut self, aliases: &[(&str, &str)]) {
-        for parameter in &mut self.0 {
+        for parameter in &mut self.parameters {
             if let Some((_, canonical)) = aliases.iter().find(|(alias, _)| *alias == parameter.name)
             {
                 (*canonical).clone_into(&mut parameter.name);
@@ -137,7 +152,7 @@ impl Query {
 
     /// Removes and returns the parameters whose names match.
     pub fn take_if(&mut self, matches: impl Fn(&str) -> bool) -> Vec<Parameter<String>> {
-        self.0.extract_if(.., |parameter| matches(&parameter.name)).collect()
+        self.parameters.extract_if(.., |parameter| matches(&parameter.name)).collect()
     }
 
     /// Removes and returns every parameter with one of these names, in order.
@@ -147,9 +162,9 @@ impl Query {
             if found.is_malformed {
                 return Err("invalid percent-encoding; write a literal `%` as `%25`".into());
             }
-            // Postgres's `options` can set the application's own variables, whatever their names.
-            if !is_password(&found.name) && found.name != "options" {
-                reject_password_in(&format!("`{}`", found.name), &found.value)?;
+            if !is_password(&found.name) && has_password_parameter(&found.value) {
+                let advice = if self.is_key_value { KEY_VALUE_SYNTAX } else { URL_SYNTAX };
+                return Err(misplaced_password(&format!("`{}`", found.name), advice));
             }
             let name = names.iter().find(|name| **name == found.name);
             taken.extend(name.map(|&name| Parameter {
@@ -198,12 +213,16 @@ impl Query {
     /// store's section in the manual's list of parameters.
     pub fn finish(&self, ignored: &[&[&str]], store: &str) -> UrlResult {
         let ignored = ignored.concat();
-        match self.0.iter().find(|parameter| !ignored.contains(&parameter.name.as_str())) {
+        match self.parameters.iter().find(|parameter| !ignored.contains(&parameter.name.as_str())) {
             None => Ok(()),
-            Some(unknown) if unknown.follows_password => Err(UrlError::from(
-                "unknown parameter after the password; write `&` in a password as `%26`, or quote \
-                 the password in a `key=value` string",
-            )),
+            Some(unknown) if unknown.follows_password => {
+                let advice = if self.is_key_value {
+                    "quote the password"
+                } else {
+                    "write `&` in a password as `%26`"
+                };
+                Err(UrlError::Other(format!("unknown parameter after the password; {advice}")))
+            }
             Some(unknown) => Err(UrlError::Other(format!(
                 "unknown parameter `{}`; see docs/url-parameters.md#{store} for the supported ones",
                 quoted_parameter(&unknown.name)
@@ -294,18 +313,30 @@ integers!(u32, u64, usize);
 /// Fails if a mistyped separator has made a password part of `text`, as in the database name
 /// `app&password=…`. Errors and the server's log would show it. `what` names the setting.
 pub fn reject_password_in(what: &str, text: &str) -> UrlResult {
-    let text = text.to_ascii_lowercase();
-    let names_password = |before: &str| {
-        let word = before.trim_end().rsplit(|letter: char| !letter.is_ascii_alphabetic()).next();
-        word.is_some_and(|word| is_password(word) || matches!(word, "passwd" | "pwd"))
-    };
-    if text.match_indices('=').any(|(index, _)| names_password(&text[..index])) {
-        return Err(UrlError::Other(format!(
-            "{what} contains a password parameter; start the parameters with `?`, and separate \
-             them with `&`, or with spaces in a `key=value` string"
-        )));
+    if has_password_parameter(text) {
+        return Err(misplaced_password(what, URL_SYNTAX));
     }
     Ok(())
+}
+
+fn misplaced_password(what: &str, advice: &str) -> UrlError {
+    UrlError::Other(format!("{what} contains a password parameter; {advice}"))
+}
+
+fn has_password_parameter(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    let is_separator = |letter: char| letter.is_whitespace() || "?&;,".contains(letter);
+    text.match_indices('=').any(|(index, _)| {
+        let before = text[..index].trim_end();
+        match before.rsplit_once(is_separator) {
+            // A dotted name is an application's own variable in Postgres's `options`.
+            Some((_, name)) => {
+                !name.contains('.') && (is_password(name) || matches!(name, "passwd" | "pwd"))
+            }
+            // In `options= password=…`, the empty value swallows the next parameter.
+            None => matches!(before, "password" | "sslpassword"),
+        }
+    })
 }
 
 fn is_password(name: &str) -> bool {
@@ -343,11 +374,18 @@ mod tests {
                 Query::parse(&format!("user={text}")).take::<String>("user").is_err(),
                 "{text}"
             );
-            for name in ["password", "options"] {
-                assert!(Query::parse(&format!("{name}={text}")).take::<String>(name).is_ok());
-            }
+            assert!(Query::parse(&format!("password={text}")).take::<String>("password").is_ok());
         }
-        for text in ["passwords", "CN=app,OU=auth", "bypass=1", "/run/password/a=b"] {
+        for text in [
+            "passwords",
+            "CN=app,OU=auth",
+            "bypass=1",
+            "/run/password/a=b",
+            "etl-pass=2",
+            "pass=2",
+            "db_password=1",
+            "-c app.password=1",
+        ] {
             assert!(reject_password_in("it", text).is_ok(), "{text}");
         }
     }

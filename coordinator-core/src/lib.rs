@@ -156,8 +156,12 @@ pub mod __private {
     pub use crate::time::NextChange;
     #[cfg(feature = "serde")]
     pub use crate::time::serialize_seconds;
-    pub use crate::url_mistakes::{explain_masked_url, masked_url, url_mistake};
-    pub use crate::urls::{only_scheme, quoted_parameter, split_scheme, unquotable_query};
+    pub use crate::url_mistakes::{
+        explain_masked_url, masked_url, trailing_whitespace, url_mistake,
+    };
+    pub use crate::urls::{
+        mask_user_in, only_scheme, quoted_parameter, split_scheme, unquotable_query,
+    };
 }
 
 use renamed::renamed;

@@ -64,7 +64,7 @@ const MISTAKES: [Mistake; 10] = [
     },
     Mistake {
         mask: "./***",
-        matches: is_path,
+        matches: is_database_path,
         explanation: "it looks like a file path, so put `sqlite:` before it to use SQLite",
     },
 ];
@@ -91,6 +91,12 @@ pub fn url_mistake(setting: &str) -> Option<&'static str> {
     find(setting).map(|mistake| mistake.explanation)
 }
 
+/// Explains a URL that failed to parse, if it ends with whitespace. Some such URLs are valid.
+pub fn trailing_whitespace(url: &str) -> Option<&'static str> {
+    url.ends_with(is_invisible)
+        .then_some("it ends with a space or an invisible character, which you need to remove")
+}
+
 fn find(setting: &str) -> Option<&'static Mistake> {
     MISTAKES.iter().find(|mistake| (mistake.matches)(setting))
 }
@@ -107,12 +113,12 @@ fn assigned_value(text: &str) -> Option<&str> {
     name.chars().all(is_allowed).then_some(value)
 }
 
-fn is_path(text: &str) -> bool {
+/// Any other path is more likely to be a socket, or a file that contains the URL.
+fn is_database_path(text: &str) -> bool {
     let path = text.split('?').next().unwrap_or_default();
     let has_drive = path.get(1..3) == Some(":\\");
     let has_extension = [".db", ".sqlite", ".sqlite3"].iter().any(|end| path.ends_with(end));
-    has_drive
-        || (!path.contains([':', '@']) && (has_extension || path.starts_with(['/', '.', '~'])))
+    has_extension && (has_drive || !path.contains([':', '@']))
 }
 
 #[cfg(test)]
@@ -138,7 +144,8 @@ mod tests {
             ("export URL=postgres://app:s3cret@db/app", "variable's name"),
             ("file:s3cret.db", "replace that scheme"),
             ("s3cret.db?max_ttl=1m", "file path"),
-            ("/var/lib/s3cret", "file path"),
+            ("/var/lib/s3cret.sqlite", "file path"),
+            ("/run/secrets/s3cret", "supported scheme"),
             (r"C:\s3cret\fleet.db", "file path"),
             ("app:s3cret@db/app.db", "supported scheme"),
             ("s3cret", "supported scheme"),

@@ -47,6 +47,25 @@ pub fn quoted_parameter(text: &str) -> String {
     excerpt(&cut_after(text, text.find(['=', ':']))).into_owned()
 }
 
+/// Hides what follows a colon in `user`, wherever `text` quotes it, even if it is truncated.
+///
+/// A URL with `user%3Apassword` yields such a name. It can't be rejected, because it may be real.
+pub fn mask_user_in(text: &str, user: &str) -> String {
+    let Some(colon) = user.find(':') else {
+        return text.to_owned();
+    };
+    let (name, secret) = user.split_at(colon + 1);
+    let mut shown = String::new();
+    let mut rest = text;
+    while let Some((before, after)) = rest.split_once(name) {
+        let matching = after.chars().zip(secret.chars()).take_while(|(a, b)| a == b);
+        let length: usize = matching.map(|(letter, _)| letter.len_utf8()).sum();
+        shown.extend([before, name, if length > 0 { "***" } else { "" }]);
+        rest = &after[length..];
+    }
+    shown + rest
+}
+
 /// Hides everything after the ASCII character at `position`.
 fn cut_after(text: &str, position: Option<usize>) -> String {
     position.map_or_else(|| text.to_owned(), |index| format!("{}***", &text[..=index]))
@@ -178,7 +197,7 @@ pub fn percent_decoded(text: &str) -> Option<String> {
 }
 
 fn redact_login(scheme: &str, login: &str) -> String {
-    match login.split_once(':') {
+    match login.replace("%3A", ":").replace("%3a", ":").split_once(':') {
         Some((user, _)) => format!("{user}:***"),
         // Older Redis versions have no user names, so a single value may be a password.
         None if !scheme.starts_with("postgres") => "***".to_owned(),
@@ -217,6 +236,7 @@ mod tests {
             ("postgres://me:secret@h/db", "postgres://me:***@h/db"),
             ("postgres://me:s@secret@h/db", "postgres://me:***@h/db"),
             ("postgres://me:s?secret@h/db", "postgres://me:***@h/db"),
+            ("postgres://me%3Asecret@h/db", "postgres://me:***@h/db"),
             ("postgres://h/db?user=a&password=secret", "postgres://h/db?user=a&password=***"),
             ("postgres://h/db?PassWord=secret&sslmode=require", "postgres://h/db?PassWord=***"),
             ("host=h password='my s@cret' user=a", "host=h password=***"),

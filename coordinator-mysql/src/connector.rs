@@ -11,6 +11,7 @@ use coordinator_backend_kit::__private::{
 use coordinator_backend_kit::{
     CredentialProvider, Credentials, LoginRefused, Mutex, lenient_timeout,
 };
+use coordinator_core::__private::mask_user_in;
 use coordinator_core::BoxError;
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx::{ConnectOptions as _, MySqlConnection};
@@ -182,11 +183,12 @@ impl Connector {
 
     fn explain(&self, error: &sqlx::Error, user: &str) -> ConnectError {
         let address = self.config.address();
-        if let Some(source) = unusable_plugin(error, user).map(LoginRefused::new) {
+        if let Some(reason) = unusable_plugin(error, user) {
+            let source = LoginRefused::new(mask_user_in(&reason, user));
             return ConnectError::LoginRefused { address, source };
         }
         if let Some(error) = ServerError::of(error) {
-            let reason = error.to_string();
+            let reason = mask_user_in(&error.to_string(), user);
             return if error.class() == Class::Login {
                 ConnectError::LoginRefused { address, source: LoginRefused::new(reason) }
             } else if matches!(error.class(), Class::MissingDatabase | Class::Privilege) {

@@ -18,7 +18,7 @@ use coordinator_backend_kit::__private::TlsMode::{Require, VerifyCa, VerifyFull}
 use coordinator_backend_kit::__private::{
     FromParameter, Query, TlsSettings, UrlError, UrlResult, reject_or_warn, reject_password_in,
 };
-use coordinator_core::__private::{only_scheme, url_mistake};
+use coordinator_core::__private::{only_scheme, trailing_whitespace, url_mistake};
 use coordinator_core::{has_stray_question_mark, percent_decoded};
 
 use self::dialects::{ALIASES, IGNORED, SWITCHES, VERIFICATION};
@@ -123,7 +123,10 @@ impl Endpoint {
             )
         })?;
         check_delimiters(url)?;
-        Self::read(scheme, rest).map_err(|error| ConnectError::in_url(url, error))
+        Self::read(scheme, rest).map_err(|error| match (trailing_whitespace(url), &error) {
+            (Some(mistake), UrlError::Other(_)) => ConnectError::bad_url(mistake),
+            _ => ConnectError::in_url(url, error),
+        })
     }
 
     fn read(scheme: &str, rest: &str) -> UrlResult<Self> {
@@ -297,10 +300,10 @@ pub(crate) fn check_delimiters(url: &str) -> Result<(), ConnectError> {
     // Text that cannot be decoded is rejected later.
     let hosts = percent_decoded(hosts).unwrap_or_default();
     if is_connection_string || !hosts.chars().all(is_allowed_in_hosts) {
-        return Err(ConnectError::bad_url(
+        return Err(ConnectError::bad_url(trailing_whitespace(url).unwrap_or(
             "invalid character in hostname; rewrite an Azure-style \
              `HOST:6380,password=PASSWORD,ssl=True` as `rediss://:PASSWORD@HOST:6380`",
-        ));
+        )));
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Classifies connection errors.
 
 use coordinator_backend_kit::LoginRefused;
+use coordinator_core::__private::mask_user_in;
 use coordinator_core::with_causes;
 use tokio_postgres::error::{DbError, SqlState};
 
@@ -78,12 +79,22 @@ pub(super) fn connect_error(address: &HostAddress, error: tokio_postgres::Error)
 pub(super) fn without_database(error: ConnectError, name: &str) -> ConnectError {
     // The server truncates longer names.
     const MAX_BYTES: usize = 63;
+    let truncated = &name[..name.floor_char_boundary(MAX_BYTES)];
+    redact_refusal(error, |text| text.replace(name, "***").replace(truncated, "***"))
+}
+
+/// Hides the part of a user name that may be a password.
+pub(super) fn with_masked_user(error: ConnectError, user: &str) -> ConnectError {
+    if user.contains(':') { redact_refusal(error, |text| mask_user_in(text, user)) } else { error }
+}
+
+fn redact_refusal(error: ConnectError, redact: impl Fn(&str) -> String) -> ConnectError {
     let is_login = LoginRefused::find(&error).is_some();
     let ConnectError::Refused { host, source } = error else {
         return error;
     };
-    let truncated = &name[..name.floor_char_boundary(MAX_BYTES)];
-    let text = with_causes(&*source).replace(name, "***").replace(truncated, "***");
+    // `LoginRefused` adds its prefix again.
+    let text = redact(with_causes(&*source).trim_start_matches("login refused: "));
     let source = if is_login { LoginRefused::new(text).into() } else { text.into() };
     ConnectError::Refused { host, source }
 }

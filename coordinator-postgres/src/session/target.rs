@@ -18,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::activity::{Activity, Attempts};
 use super::backend_pid::backend_pid;
 use super::dial_error::{
-    connect_error, lacks_entry, rejects_certificate, without_database, worse_of,
+    connect_error, lacks_entry, rejects_certificate, with_masked_user, without_database, worse_of,
 };
 use super::id::SessionId;
 use super::login::{LoginFailure, credential_sources};
@@ -341,7 +341,8 @@ impl Target {
                     format!("{text}; `sslnegotiation=direct` requires Postgres 17 or later");
                 return ConnectError::Tls { host, reason };
             }
-            let error = connect_error(address, error);
+            let user = self.params.config.get_user().unwrap_or_default();
+            let error = with_masked_user(connect_error(address, error), user);
             match &self.params.secret_database {
                 Some(name) => without_database(error, name),
                 None => error,

@@ -10,7 +10,9 @@ use std::str::FromStr;
 use coordinator_backend_kit::__private::{
     POOL_PARAMETERS, Query, TlsSettings, UrlError, UrlResult, leniently_decoded, reject_password_in,
 };
-use coordinator_core::__private::{split_scheme, unquotable_query, url_mistake};
+use coordinator_core::__private::{
+    split_scheme, trailing_whitespace, unquotable_query, url_mistake,
+};
 use coordinator_core::end_of_login;
 use tokio_postgres::Config;
 
@@ -66,7 +68,9 @@ impl ConnectionParams {
     pub(crate) fn read(given: &str) -> Result<Self, ConnectError> {
         let bad = |error: UrlError| ConnectError::BadUrl { reason: error.to_string() };
         let (address, query) = split_parameters(given).map_err(bad)?;
-        let location = address.map(Location::parse).transpose().map_err(bad)?;
+        let location = address.map(Location::parse).transpose().map_err(|error| {
+            bad(address.and_then(trailing_whitespace).map_or(error, UrlError::from))
+        })?;
         Self::new(location.unwrap_or_default(), query)
             .map_err(|error| bad(unquotable_query(given).map_or(error, UrlError::from)))
     }
@@ -157,7 +161,9 @@ impl Location {
     fn apply(&mut self, query: &mut Query) -> UrlResult {
         for (name, setting) in [("user", &mut self.user), ("dbname", &mut self.database)] {
             *setting = query.take(name)?.or(setting.take());
-            reject_password_in(&format!("`{name}`"), setting.as_deref().unwrap_or_default())?;
+            // The server would echo these, so `password=` counts even without a separator.
+            let text = setting.as_deref().unwrap_or_default().replace("password=", "&password=");
+            reject_password_in(&format!("`{name}`"), &text)?;
         }
         self.password = query.take("password")?.or(self.password.take());
         for (name, setting) in [("hostaddr", &mut self.addresses), ("port", &mut self.ports)] {
@@ -281,7 +287,7 @@ fn parse_key_value_pairs(text: &str) -> UrlResult<Query> {
     if first.trim().contains(|c: char| !c.is_ascii_lowercase() && c != '_') {
         return Err(syntax_error(text));
     }
-    let mut pairs = Query::default();
+    let mut pairs = Query::for_key_value_string();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
         let (name, after) = rest.split_once('=').ok_or("missing `=` after a parameter name")?;

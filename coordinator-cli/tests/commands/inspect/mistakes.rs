@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::inspect::fixture::{Fleet, ODD_NAME, with_timeout};
 use crate::lab::Lab;
+use crate::postgres::{psql, start_postgres};
 
 /// Each command's expected exit code and message for an empty group.
 pub(crate) const COMMANDS: [(&str, i32, &str); 26] = [
@@ -119,6 +120,7 @@ fn assert_explained(lab: &Lab, setting: &str, explanation: &str) {
             text.contains(explanation) && !text.contains("s3cret"),
             "{words} {setting}: {text}"
         );
+        assert!(!text.contains("`key=value`"), "{words} {setting}: {text}");
     }
 }
 
@@ -133,6 +135,10 @@ fn a_common_mistake_in_a_store_url_is_described() {
         ("s3cret.db", "put `sqlite:` before it"),
         ("jdbc:postgresql://db/app?password=s3cret", "remove the `jdbc:` prefix"),
         ("app:s3cret@db/app", "doesn't start with a supported scheme"),
+        ("/run/secrets/s3cret", "doesn't start with a supported scheme"),
+        ("redis://:s3cret@127.0.0.1:1 ", "ends with a space"),
+        ("redis://:s3cret@127.0.0.1:1/0\n", "ends with a space"),
+        ("postgres://app:s3cret@127.0.0.1:1 ", "ends with a space"),
     ] {
         assert_explained(&lab, setting, explanation);
     }
@@ -153,6 +159,10 @@ fn a_password_after_a_mistyped_separator_is_rejected_before_connecting() {
         "postgres://HOST/app&PASSWORD=s3cret",
         "postgres://HOST/app?user=app;pwd=s3cret",
         "postgres://HOST/app?sslmode=verify-full&sslrootcert=missing?password=s3cret",
+        "postgres://HOST/app-password=s3cret",
+        "postgres://HOST/app?options=-cstatement_timeout=5000?password=s3cret",
+        "postgres://HOST/app?options[statement_timeout]=5000?password=s3cret",
+        "host=/missing options= password=s3cret",
         "host=/missing;password=s3cret",
         "redis-sentinel://HOST/main&password=s3cret",
         "redis+unix:///missing&password=s3cret",
@@ -161,6 +171,29 @@ fn a_password_after_a_mistyped_separator_is_rejected_before_connecting() {
         assert_explained(&lab, &setting, "contains a password parameter");
     }
     assert_explained(&lab, "sqlite:fleet.db&password=s3cret", "has no password");
+}
+
+#[test]
+fn text_that_only_resembles_a_password_is_accepted_but_not_shown() {
+    let Some(server) = start_postgres(&[]) else {
+        return;
+    };
+    let lab = Lab::new();
+    let address = server.address();
+    psql(&server, r#"create role "team:etl" superuser login password 'pw'"#);
+    let query = "application_name=etl-pass=2&options=-c%20app.password=1";
+    let url = format!("postgres://team%3Aetl:pw@{address}/postgres?{query}");
+    let output = lab.command("migrate --backend").arg(url).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    // The server truncates a long name.
+    for secret in ["s3cret".to_owned(), "s3cret".repeat(30)] {
+        let url = format!("postgres://root%3A{secret}@{address}/postgres?password=wrong");
+        for words in ["status --backend", "doctor --backend"] {
+            let text = format!("{:?}", lab.command(words).arg(&url).output().unwrap());
+            assert!(text.contains("root:***") && !text.contains("s3cret"), "{text}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 //! unchanged.
 
 use coordinator_backend_kit::__private::{
-    Parameter, Query, UrlError, UrlResult, leniently_decoded,
+    Parameter, Query, UrlError, UrlResult, leniently_decoded, reject_password_in,
 };
 use coordinator_core::__private::only_scheme;
 
@@ -65,6 +65,7 @@ pub(super) fn take_options(query: &mut Query) -> UrlResult<Option<String>> {
     let mut arguments =
         Vec::from_iter(query.take_with(&["options"], |options| Ok(with_spaces(options)))?);
     for option in query.take_if(|name| name.starts_with("options[") && name.ends_with(']')) {
+        reject_password_in("`options`", &option.value)?;
         let setting = &option.name["options[".len()..option.name.len() - 1];
         let escaped = format!("{setting}={}", option.value)
             .replace('\\', r"\\")

@@ -338,6 +338,31 @@ fn doctor_reports_commits_that_wait_for_a_replica() {
     private.until_in_state("Waiting for semi-sync ACK", 1);
     let text = store.expect("doctor", 1, "commits are stalled");
     assert!(!text.contains("KILL"), "{text}");
+
+    let reader = private.server.read_only_url();
+    let output = store.lab.command("doctor --backend").arg(reader).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("semisynchronous replication is on"), "{output:?}");
+}
+
+#[test]
+fn a_password_after_an_encoded_colon_is_not_shown() {
+    let Some(private) = Private::start(&[]) else {
+        return;
+    };
+    let mut store = private.store();
+    private.run("CREATE USER 'team:etl' IDENTIFIED BY 'pw'; GRANT ALL ON app.* TO 'team:etl'");
+    store.url = private.server.url_as("team%3Aetl", "pw");
+    store.expect("migrate", 0, "ready");
+
+    // The server truncates a long name.
+    for secret in ["s3cret".to_owned(), "s3cret".repeat(30)] {
+        let url = private.server.url_as(&format!("root%3A{secret}"), "").replace(":@", "@");
+        for words in ["status --backend", "doctor --backend"] {
+            let text = format!("{:?}", store.lab.command(words).arg(&url).output().unwrap());
+            assert!(text.contains("root:***") && !text.contains("s3cret"), "{text}");
+        }
+    }
 }
 
 /// `mariadb-backup` ends with this stage, which lets statements run but not commit.
