@@ -124,7 +124,7 @@ pub(crate) struct Options {
     ///
     /// Use this if the program runs work through `su -c`, `runuser -c` or `setsid`, which can
     /// otherwise outlive it. It applies however the program ends, and also kills daemons and agents
-    /// such as ssh-agent.
+    /// such as ssh-agent. It doesn't apply to daemons that --on-failure or --items-command start.
     #[arg(long, help_heading = "Settings")]
     pub(super) kill_descendants: bool,
 
