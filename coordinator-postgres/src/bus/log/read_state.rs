@@ -47,7 +47,7 @@ impl ReadState {
                 snapshot,
                 taken_at: timestamp,
                 received_at: Instant::now(),
-                stored_by: i64::MAX,
+                stored_by: None,
             }),
             known_floors: Floors::new(),
         }
@@ -55,7 +55,14 @@ impl ReadState {
 
     /// Returns whether the row was committed before the subscription started.
     pub(super) fn skips(&self, row: &LogRow) -> bool {
-        self.already_committed.as_ref().is_some_and(|start| start.includes(row))
+        let Some(start) = &self.already_committed else { return false };
+        match (start.stored_by, &self.position) {
+            (Some(latest), _) => start.snapshot.is_visible(row.xid) && row.timestamp <= latest,
+            (None, LogPosition::Watermark { .. }) => start.snapshot.is_visible(row.xid),
+            // The numbers already exclude those rows. The snapshot could also match new ones,
+            // because a crash reuses the transaction IDs of asynchronous commits that it lost.
+            (None, LogPosition::Numbers(_)) => false,
+        }
     }
 
     /// Returns the known floors that are ahead of `position`.
@@ -77,20 +84,16 @@ pub(super) struct AlreadyCommitted {
     /// The server time of the snapshot, in milliseconds.
     taken_at: i64,
     received_at: Instant,
-    /// The latest timestamp that such a row can have. Unlimited until the log is replaced.
-    stored_by: i64,
+    /// The latest timestamp that such a row can have. `None` until the log is replaced.
+    stored_by: Option<i64>,
 }
 
 impl AlreadyCommitted {
-    fn includes(&self, row: &LogRow) -> bool {
-        self.snapshot.is_visible(row.xid) && row.timestamp <= self.stored_by
-    }
-
     /// A new server can issue the snapshot's transaction IDs again, so only the time tells its rows
     /// from the old ones. Its clock may be behind, so this also works out the start by that clock,
     /// which read `server_time` just after `requested_at`.
     pub(super) fn log_replaced(&mut self, server_time: i64, requested_at: Instant) {
         let elapsed = milliseconds(requested_at.duration_since(self.received_at));
-        self.stored_by = self.stored_by.min(self.taken_at).min(server_time - elapsed);
+        self.stored_by = Some(self.stored_by.unwrap_or(self.taken_at).min(server_time - elapsed));
     }
 }

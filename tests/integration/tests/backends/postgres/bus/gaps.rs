@@ -301,3 +301,16 @@ async fn a_cursor_whose_row_was_copied_from_another_server_is_rewound() {
     assert_eq!(feed.event().await, FeedEvent::Gap(Gap::new(GapCause::LogReset)));
     assert_eq!(text(&feed.frame().await), "below");
 }
+
+/// U17: a crash that loses asynchronous commits reuses their transaction IDs, in the same log.
+#[tokio::test]
+async fn a_numbered_message_with_a_reused_transaction_id_is_delivered() {
+    let Some(mut log) = Log::start(Cursors::Counter).await else { return };
+    log.publish(NEWS, "before").await;
+    let mut feed = log.subscribe(&[NEWS], Start::Now).await;
+    log.publish(NEWS, "reused").await;
+    log.execute(NUMBER).await;
+    log.execute("update {schema}.log set xid = '3' where payload = 'reused'").await;
+    log.publish(NEWS, "later").await;
+    assert_eq!(text(&feed.frame().await), "reused");
+}
