@@ -19,10 +19,15 @@ struct Worker {
 
 impl Worker {
     async fn start(store: &MemoryStore, name: &str) -> Self {
+        Self::with_grace(store, name, Duration::ZERO).await
+    }
+
+    async fn with_grace(store: &MemoryStore, name: &str, grace_period: Duration) -> Self {
         let node = node(store, name).await;
         let worker = Self { node, batches: Arc::default(), count: Arc::default() };
         let (batches, count) = (worker.batches.clone(), worker.count.clone());
         let config = ShardConfig::from("mail").reshard_interval(Duration::from_mins(1));
+        let config = config.grace_period(grace_period);
         let work = worker.node.sharding(config).run_dense(async move |shard| {
             count.store(shard.count().get(), Ordering::Relaxed);
             while shard.tick(Duration::from_millis(100)).await {
@@ -90,6 +95,28 @@ async fn a_new_member_waits_at_most_one_interval_after_a_short_lived_one() {
     assert_eq!((healthy.count(), waiting.count()), (2, 0));
     pass(30.0).await;
     assert_eq!((healthy.count(), waiting.count()), (3, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_static_member_that_keeps_restarting_does_not_keep_a_new_one_waiting() {
+    let store = MemoryStore::new();
+    let grace_period = Duration::from_secs(30);
+    let _healthy = Worker::with_grace(&store, "a", grace_period).await;
+    pass(130.0).await;
+    let looping = store.clone();
+    let restart_loop = tokio::spawn(async move {
+        loop {
+            let worker = Worker::with_grace(&looping, "looping", grace_period).await;
+            pass(6.0).await;
+            worker.node.shutdown().await.unwrap();
+        }
+    });
+    pass(15.0).await;
+    let waiting = Worker::with_grace(&store, "b", grace_period).await;
+    pass(60.0).await;
+    assert_eq!(waiting.count(), 3);
+    assert!(!restart_loop.is_finished());
+    restart_loop.abort();
 }
 
 #[tokio::test(start_paused = true)]

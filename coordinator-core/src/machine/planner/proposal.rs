@@ -97,18 +97,26 @@ impl PlannedMembers {
     /// Adopts a new set of members. The initial set doesn't count as a change.
     pub(super) fn accept(&mut self, now: Moment, participants: Vec<Participant>) {
         if let Some(before) = &self.participants {
-            self.added_at.retain(|member_key, _| find(&participants, member_key).is_some());
             for Participant { member_key, .. } in &participants {
                 if find(before, member_key).is_none() {
-                    self.added_at.insert(member_key.clone(), now);
+                    let added_at = self.predecessor_added_at(member_key).unwrap_or(now);
+                    self.added_at.insert(member_key.clone(), added_at);
                 }
             }
+            self.added_at.retain(|member_key, _| find(&participants, member_key).is_some());
             // A change that leaves members waiting must not make them wait longer.
             if self.closed_until.is_none() {
                 self.changed_at = Some(now);
             }
         }
         self.participants = Some(participants);
+    }
+
+    /// A member that reclaims its shard while others wait isn't a new addition. Otherwise, each of
+    /// its restarts would extend their wait.
+    fn predecessor_added_at(&self, member_key: &MemberLife) -> Option<Moment> {
+        self.closed_until?;
+        self.added_at.iter().find(|(old, _)| old.id() == member_key.id()).map(|(_, at)| *at)
     }
 }
 
