@@ -140,8 +140,10 @@ fn a_job_that_the_backup_lacks_stays_paused() {
     job.after("next run");
     job.child.signal(Signal::SIGTERM);
     job.end();
+    lab.expect(&format!("{OLD} export newer"), 0, "exported");
     lab.expect(&format!("{OLD} schedule pause job"), 0, "");
     lab.expect(&format!("{OLD} import --replace backup"), 0, "imported");
+    lab.expect(&format!("{OLD} import --replace --dry-run newer"), 0, "pauses (job)");
     assert_eq!(start().after("schedule `job` is "), "paused");
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use coordinator_core::__private::{SCHEDULE_PREFIX, checkpoint_item};
 use coordinator_core::{CheckpointError, Controls};
+use futures_util::FutureExt as _;
 
 use super::Result;
 use super::error::listed;
@@ -42,10 +43,9 @@ pub(super) async fn describe(
         }
     }
 
-    let mut paused = store
-        .call(|| Box::pin(paused_schedules(store.checkpoints, store.group)), CheckpointError::kind)
-        .await?;
     schedules.retain(&includes);
+    let read_pauses = || paused_schedules(store.checkpoints, store.group, &schedules).boxed();
+    let mut paused = store.call(read_pauses, CheckpointError::kind).await?;
     paused.retain(&includes);
     let kinds =
         [("checkpoints", Vec::from_iter(progress)), ("schedules", schedules), ("pauses", paused)];

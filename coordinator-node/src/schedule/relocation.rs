@@ -5,11 +5,14 @@
 use std::collections::BTreeMap;
 
 use coordinator_core::{CheckpointError, CheckpointStore, Group, Keyspace, Position};
+use futures_util::future::try_join_all;
 use jiff::Timestamp;
 
 use super::catalog::{Listing, Requests, Table};
 use super::known::{close_history, prepend_history};
-use super::record::{Doubt, PREFIX, Record};
+use super::record::{Doubt, PREFIX, Record, SHARD};
+
+const CONCURRENT_READS: usize = 32;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Relocation {
@@ -157,12 +160,26 @@ pub(crate) async fn listed_keyspaces(
     Ok(catalog.rows.into_keys().map(|name| format!("{PREFIX}{name}").into()).collect())
 }
 
-/// Returns the names of the schedules that an operator has paused.
+/// Returns the names of the schedules that an operator has paused. After a replacement, a pause may
+/// only be in a schedule's record, so this also reads the records of `schedules`.
 pub(crate) async fn paused_schedules(
     store: &dyn CheckpointStore,
     group: &Group,
+    schedules: &[String],
 ) -> Result<Vec<String>, CheckpointError> {
     let mut rows = Table::<Requests>::read(store, group).await?.rows;
+    for names in schedules.chunks(CONCURRENT_READS) {
+        let keyspaces: Vec<Keyspace> =
+            names.iter().map(|name| format!("{PREFIX}{name}").into()).collect();
+        let reads: Vec<_> = keyspaces.iter().map(|it| store.peek(group, it, SHARD)).collect();
+        for (name, stored) in names.iter().zip(try_join_all(reads).await?) {
+            if let Some(Ok(record)) = stored.and_then(|it| it.position).as_ref().map(Record::decode)
+            {
+                let requests = rows.entry(name.clone()).or_default();
+                *requests = requests.merge(record.ledger.requests);
+            }
+        }
+    }
     rows.retain(|_, requests| requests.is_paused());
     Ok(rows.into_keys().collect())
 }
