@@ -84,25 +84,41 @@ macro_rules! record {
     ($kind:ident, $update:ident, $metric:expr, $value:expr, $labels:expr) => {
         #[cfg(feature = "metrics")]
         {
-            record!(in metrics: $kind, $update, $metric, $value, $labels);
-            record!(in metrics_025: $kind, $update, $metric, $value, $labels);
+            let (labels_024, labels_025) = owned_labels($labels);
+            metrics::$kind!($metric.name, labels_024).$update($value);
+            metrics_025::$kind!($metric.name, labels_025).$update($value);
         }
         #[cfg(not(feature = "metrics"))]
         let _ = ($metric, $value, $labels);
     };
-    (in $facade:ident: $kind:ident, $update:ident, $metric:expr, $value:expr, $labels:expr) => {
-        let owned: Vec<_> = $labels
-            .iter()
-            .map(|(name, value)| $facade::Label::new(*name, (*value).to_owned()))
-            .collect();
-        $facade::$kind!($metric.name, owned).$update($value);
+}
+
+/// Copies each value once for both versions.
+#[cfg(feature = "metrics")]
+fn owned_labels(labels: &[(&'static str, &str)]) -> (Vec<metrics::Label>, Vec<metrics_025::Label>) {
+    let both = |&(name, value): &(&'static str, &str)| {
+        let value = std::sync::Arc::<str>::from(value);
+        (metrics::Label::new(name, value.clone()), metrics_025::Label::new(name, value))
     };
+    labels.iter().map(both).unzip()
 }
 
 /// Adds to a counter.
 pub(crate) fn count(metric: Metric, amount: u64, labels: &[(&'static str, &str)]) {
     debug_assert!(matches!(metric.kind, MetricKind::Counter));
     record!(counter, increment, metric, amount, labels);
+}
+
+/// Adds to a counter whose only label is `outcome`. This doesn't copy the value, so it suits a hot path.
+pub(crate) fn count_outcome(metric: Metric, amount: u64, outcome: &'static str) {
+    debug_assert_eq!(metric.labels, ["outcome"]);
+    #[cfg(feature = "metrics")]
+    {
+        metrics::counter!(metric.name, "outcome" => outcome).increment(amount);
+        metrics_025::counter!(metric.name, "outcome" => outcome).increment(amount);
+    }
+    #[cfg(not(feature = "metrics"))]
+    let _ = (metric, amount, outcome);
 }
 
 /// Sets a gauge.

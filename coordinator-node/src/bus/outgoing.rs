@@ -370,10 +370,10 @@ impl Flusher {
         let sent = (count - failed) as u64;
         let failed = failed as u64;
         if sent > 0 {
-            telemetry::count(telemetry::BUS_PUBLISHED, sent, &[("outcome", "sent")]);
+            telemetry::count_outcome(telemetry::BUS_PUBLISHED, sent, "sent");
         }
         if failed > 0 {
-            telemetry::count(telemetry::BUS_PUBLISHED, failed, &[("outcome", "failed")]);
+            telemetry::count_outcome(telemetry::BUS_PUBLISHED, failed, "failed");
         }
 
         let took = self.context.steady().since(began).as_secs_f64();
