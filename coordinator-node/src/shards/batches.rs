@@ -33,21 +33,26 @@ impl OwnedShard {
     ///
     /// # Example
     /// ```
-    /// use coordinator_node::postgres::EventTable;
+    /// use coordinator_node::postgres::{EventTable, PgTx};
     /// use coordinator_node::{OwnedShard, WorkResult};
+    /// # async fn apply(_: &mut impl PgTx, _: i64) -> WorkResult { Ok(()) }
     ///
-    /// async fn consume(shard: OwnedShard, events: EventTable, mut db: tokio_postgres::Client) -> WorkResult {
+    /// /// Your driver provides `begin` and `commit`.
+    /// async fn consume<Tx: PgTx>(
+    ///     shard: OwnedShard,
+    ///     events: EventTable,
+    ///     begin: impl AsyncFn() -> anyhow::Result<Tx>,
+    ///     commit: impl AsyncFn(Tx) -> anyhow::Result<()>,
+    /// ) -> WorkResult {
     ///     let mut batches = shard.batches(&events, "account")?;
     ///     while let Some(batch) = batches.next().await? {
-    ///         let mut tx = db.transaction().await?;
+    ///         let mut tx = begin().await?;
     ///         let claimed = batch.claim_in(&mut tx).await?;
-    ///         for id in claimed.ids() {
-    ///             let event = tx.query_one("select account from events where id = $1", &[id]).await?;
-    ///             let count = "update accounts set events = events + 1 where id = $1";
-    ///             tx.execute(count, &[&event.get::<_, i32>(0)]).await?;
+    ///         for &id in claimed.ids() {
+    ///             apply(&mut tx, id).await?; // looks up the row, and fails if it is missing
     ///         }
     ///         claimed.save_in(&mut tx).await?;
-    ///         tx.commit().await?;
+    ///         commit(tx).await?;
     ///     }
     ///     Ok(())
     /// }

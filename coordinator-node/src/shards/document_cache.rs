@@ -4,17 +4,17 @@ use coordinator_core::{MemoryId, StoredDocument};
 
 /// The document that was read last, and the store identity that was known before that read began.
 #[derive(Default)]
-pub(super) struct DocumentCache(Option<(Option<MemoryId>, StoredDocument)>);
+pub(crate) struct DocumentCache(Option<(Option<MemoryId>, StoredDocument)>);
 
 impl DocumentCache {
     /// Returns the copy to revalidate. There is none after the identity has changed, because a
     /// restored store may hold a different document under the same epoch.
-    pub(super) fn get(&self, identity: Option<&MemoryId>) -> Option<&StoredDocument> {
+    pub(crate) fn get(&self, identity: Option<&MemoryId>) -> Option<&StoredDocument> {
         let (read_under, stored) = self.0.as_ref()?;
         (read_under.as_ref() == identity).then_some(stored)
     }
 
-    pub(super) fn set(&mut self, identity: Option<MemoryId>, stored: Option<StoredDocument>) {
+    pub(crate) fn set(&mut self, identity: Option<MemoryId>, stored: Option<StoredDocument>) {
         self.0 = stored.map(|stored| (identity, stored));
     }
 }

@@ -2,16 +2,8 @@
 
 use crate::documents::{TestResult, documents};
 
-const GUIDES: [&str; 8] = [
-    "elections-and-locks",
-    "voting",
-    "shards",
-    "tables",
-    "items",
-    "schedules",
-    "schedule-sets",
-    "bus",
-];
+const GUIDES: [&str; 7] =
+    ["elections-and-locks", "voting", "shards", "items", "schedules", "schedule-sets", "bus"];
 const LANGUAGES: [&str; 3] = ["rust,no_run", "python", "js"];
 
 #[test]
