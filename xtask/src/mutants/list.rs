@@ -270,8 +270,15 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ),
     ("C4", "only Postgres has sequences; its tests cover each refusal"),
     ("C5", "only Postgres has sequences; unit tests and a restart of the server cover the rule"),
+    ("C6", "only Postgres has tables; its tests race a claim with each change"),
+    ("C7", "only Postgres has tables; its tests cover a rollback and each reset"),
+    ("C8", "only Postgres has tables; its tests commit, roll back and freeze a handler"),
     ("V12", "it only affects an error's text, which the node's vote tests check"),
     ("U24", "the simulation runs without a message log"),
+    ("U13", "only Postgres shares one poll; its tests count an idle process's statements"),
+    ("U26", "the simulation runs without a message log; the node's consumer tests cover the rule"),
+    ("U29", "only Redis polls in rotation; its tests count an idle process's requests"),
+    ("U30", "only Redis has log metadata that expires; its tests cover the renewal"),
     (
         "F3",
         "the memory backend has no transactions; a test of blocking by fenced transactions \

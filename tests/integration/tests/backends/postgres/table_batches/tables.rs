@@ -11,7 +11,7 @@ use super::{Consumer, TABLE, assert_fails, commit, consume, next};
 use crate::postgres::store::Store;
 use crate::postgres::waits::until_rows;
 
-/// Claims a batch of three rows while `change` is about to commit, at each isolation level.
+/// Claims rows 2 and 3 while `change` is about to commit, at each isolation level.
 async fn claim_during(table: &str, change: &str) {
     for level in ["read committed", "repeatable read"] {
         let Some(store) = Store::shared().await else {
@@ -19,6 +19,8 @@ async fn claim_during(table: &str, change: &str) {
         };
         let consumer = Consumer::start(store, 1, table).await;
         consumer.insert(3).await;
+        // With a position, the planner can prune the partition that an old snapshot has the rows in.
+        consumer.save(0, "1").await;
         let batch = next(&mut consumer.batches()).await.unwrap();
         let default = format!("set default_transaction_isolation = '{level}'");
         let mut reader = consumer.session(&default).await;
@@ -30,7 +32,7 @@ async fn claim_during(table: &str, change: &str) {
             admin.batch_execute("commit").await.unwrap();
         };
         let (ids, ()) = tokio::join!(commit(&batch, &mut reader), finish_change);
-        assert_eq!(ids.unwrap(), [1, 2, 3], "{level}");
+        assert_eq!(ids.unwrap(), [2, 3], "{level}");
     }
 }
 
