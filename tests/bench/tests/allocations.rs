@@ -65,7 +65,8 @@ fn a_handoff_allocates_in_proportion_to_its_shards() {
         (used.count_total / moved, used.bytes_total / moved)
     });
     assert_within(many.1, few.1 * 6 / 5, "bytes per moved shard");
-    assert_within(many.0, 37, "allocations per moved shard");
+    // Each metric with labels allocates once for each of the two versions of the facade.
+    assert_within(many.0, 40, "allocations per moved shard");
 }
 
 #[track_caller]
