@@ -214,7 +214,8 @@ impl PostgresBus {
     async fn wait_until_caught_up(&self, topics: &[Topic]) -> Result<LogStatus, StoreError> {
         let session = self.connections.listening_session().await?;
         let statement = self.connections.sql(log::LOG_HEAD);
-        let rows = lenient_timeout(LISTENER_TIMEOUT, session.query(&statement, &[]))
+        let ids: Vec<_> = topics.iter().map(|topic| publisher::topic_id(topic.name())).collect();
+        let rows = lenient_timeout(LISTENER_TIMEOUT, session.query(&statement, &[&ids]))
             .await
             .map_err(|_| StoreError::unavailable("the listener connection timed out"))??;
         let row =

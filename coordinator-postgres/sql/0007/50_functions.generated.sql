@@ -161,6 +161,78 @@ begin
     raise exception '%', problem using errcode = code, detail = problem;
 end $$;
 
+create or replace function {schema}.publish(the_group text, the_topic text, message bytea)
+returns void language plpgsql volatile as $$
+declare
+    wire constant bytea := convert_to(replace(replace(the_group, '%', '%25'), '/', '%2F')
+        || '/topic/' || the_topic, 'UTF8');
+    origin constant bytea := convert_to('sql:' || session_user, 'UTF8');
+    -- Whether any process uses the durable bus. All processes receive stored messages (U20), except
+    -- version 1 clients with a best-effort bus.
+    is_stored constant boolean := exists (select from {schema}.log_kept);
+    stream record;
+begin
+    perform {schema}.check_name('group', the_group);
+    perform {schema}.check_name('topic', the_topic);
+    if message is null then
+        raise exception 'the message is null' using errcode = 'null_value_not_allowed',
+            hint = 'Pass '''' to publish an empty message.';
+    elsif octet_length(message) > 268435456 then
+        raise exception 'message is % bytes; the limit is 268435456', octet_length(message)
+            using errcode = 'program_limit_exceeded',
+                hint = 'Store it in your own table and publish its ID.';
+    end if;
+    select * into stream from {schema}.session_stream(wire, is_stored);
+    if is_stored then
+        insert into {schema}.log (topic, name, origin, instance, stream, sequence, age, payload)
+            values (stream.topic, wire, origin, stream.instance, 1, stream.sequence, 0, message);
+        perform {schema}.log_flush_on_commit();
+        -- As in `ring`, skip this hint if the NOTIFY queue is nearly full.
+        perform pg_catalog.pg_notify({schema}.channel(),
+            'd' || replace(stream.topic::text, '-', ''))
+            where pg_catalog.pg_notification_queue_usage() < 0.9;
+    else
+        perform {schema}.send_packet(wire, origin, stream.instance, stream.sequence, message);
+    end if;
+end $$;
+
+create function {schema}.log_flush_on_commit()
+returns void language plpgsql volatile as $$
+begin
+    if pg_catalog.current_setting('synchronous_commit') = 'off' then
+        perform pg_catalog.set_config('synchronous_commit', 'local', true);
+    end if;
+end $$;
+
+create function {schema}.log_start(wanted uuid[])
+returns text language plpgsql volatile set enable_seqscan = off set jit = off
+set plan_cache_mode = force_generic_plan as $$
+declare
+    -- Take this first, so that the query below sees every row that it shows, or that row's floor.
+    taken constant text[] := string_to_array(pg_current_snapshot()::text, ':');
+    unused constant bigint := 1 + (
+        select coalesce(max(greatest(
+            (select log.xid from {schema}.log where log.topic = one.topic
+                order by log.xid desc, log.id desc limit 1),
+            (select known.xid from {schema}.log_floor as known where known.topic = one.topic)
+        )::text::bigint), 0) from unnest(wanted) as one (topic));
+begin
+    return concat_ws(':', least(taken[1]::bigint, unused), least(taken[2]::bigint, unused), taken[3]);
+end $$;
+
+create or replace function {schema}.log_here(wanted uuid[], counted boolean)
+returns table (identity text, snapshot text, numbers bigint[]) language plpgsql volatile as $$
+begin
+    if counted then
+        perform {schema}.log_number(wanted);
+    end if;
+    return query
+        select {schema}.log_identity(), {schema}.log_start(wanted), (
+            select array_agg(coalesce(known.last, 0) order by one.place)
+            from unnest(wanted) with ordinality as one (topic, place)
+            left join {schema}.log_counter as known on known.topic = one.topic);
+end $$;
+
 create function {schema}.log_poll(
     wanted uuid[], after_xids xid8[], after_ids bigint[], floor_ids bigint[]
 )
@@ -217,6 +289,45 @@ begin
             select true from {schema}.log where log.topic = one.topic and log.number is null
                 and log.xid >= least(coalesce(counter.scanned, '0'), horizon)
             order by log.xid, log.id limit 1);
+end $$;
+
+create or replace function {schema}.log_number(topics uuid[]) returns bigint
+language plpgsql volatile set enable_seqscan = off set jit = off
+set plan_cache_mode = force_generic_plan as $$
+declare
+    one uuid;
+    counter {schema}.log_counter;
+    horizon xid8;
+    added bigint;
+    total bigint := 0;
+begin
+    for one in select distinct wanted from unnest(topics) as wanted order by wanted loop
+        select * into counter from {schema}.log_counter as known where known.topic = one for update;
+        if not found then
+            insert into {schema}.log_counter (topic) values (one) on conflict do nothing;
+            select * into counter from {schema}.log_counter as known
+                where known.topic = one for update;
+        end if;
+        horizon := pg_snapshot_xmin(pg_current_snapshot());
+        with fresh as (
+            -- A row's ID is drawn when it is published, but its transaction's ID may be older (U25).
+            select log.xid, log.id, row_number() over (order by log.id) as place
+            from {schema}.log
+            -- A promoted standby may reuse transaction IDs.
+            where log.topic = one and log.number is null
+                and log.xid >= least(counter.scanned, horizon)
+        )
+        update {schema}.log set number = counter.last + fresh.place
+        from fresh where log.topic = one and log.xid = fresh.xid and log.id = fresh.id;
+        get diagnostics added = row_count;
+        update {schema}.log_counter as known set last = known.last + added, scanned = horizon
+        where known.topic = one and (added > 0 or known.scanned <> horizon);
+        total := total + added;
+    end loop;
+    if total > 0 then
+        perform {schema}.log_flush_on_commit();
+    end if;
+    return total;
 end $$;
 
 create function {schema}.log_resume(

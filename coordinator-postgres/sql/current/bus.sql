@@ -27,6 +27,7 @@ begin
     if is_stored then
         insert into {schema}.log (topic, name, origin, instance, stream, sequence, age, payload)
             values (stream.topic, wire, origin, stream.instance, 1, stream.sequence, 0, message);
+        perform {schema}.log_flush_on_commit();
         -- As in `ring`, skip this hint if the NOTIFY queue is nearly full.
         perform pg_catalog.pg_notify({schema}.channel(),
             'd' || replace(stream.topic::text, '-', ''))
@@ -41,6 +42,16 @@ create or replace function {schema}.publish(the_group text, the_topic text, mess
 returns void language sql volatile as $$
     select {schema}.publish(the_group, the_topic, convert_to(message, 'UTF8'))
 $$;
+
+-- Makes this transaction's commit wait for the WAL flush, so that subscribers can't move past a row
+-- or a number that a crash then loses (U9).
+create or replace function {schema}.log_flush_on_commit()
+returns void language plpgsql volatile as $$
+begin
+    if pg_catalog.current_setting('synchronous_commit') = 'off' then
+        perform pg_catalog.set_config('synchronous_commit', 'local', true);
+    end if;
+end $$;
 
 -- Raises an error unless a group or topic name is 1 to 512 bytes.
 create or replace function {schema}.check_name(what text, name text)
@@ -132,6 +143,24 @@ begin
     return {schema}.memory() || '/' || birth;
 end $$;
 
+-- Returns the snapshot that a new subscription starts after (U17). It ends at the topics' newest
+-- message, because a crash can issue later transaction IDs again.
+create or replace function {schema}.log_start(wanted uuid[])
+returns text language plpgsql volatile set enable_seqscan = off set jit = off
+set plan_cache_mode = force_generic_plan as $$
+declare
+    -- Take this first, so that the query below sees every row that it shows, or that row's floor.
+    taken constant text[] := string_to_array(pg_current_snapshot()::text, ':');
+    unused constant bigint := 1 + (
+        select coalesce(max(greatest(
+            (select log.xid from {schema}.log where log.topic = one.topic
+                order by log.xid desc, log.id desc limit 1),
+            (select known.xid from {schema}.log_floor as known where known.topic = one.topic)
+        )::text::bigint), 0) from unnest(wanted) as one (topic));
+begin
+    return concat_ws(':', least(taken[1]::bigint, unused), least(taken[2]::bigint, unused), taken[3]);
+end $$;
+
 -- Returns the current head of the log. In counter mode, `numbers` holds the number of each topic's
 -- latest message.
 create or replace function {schema}.log_here(wanted uuid[], counted boolean)
@@ -141,7 +170,7 @@ begin
         perform {schema}.log_number(wanted);
     end if;
     return query
-        select {schema}.log_identity(), pg_current_snapshot()::text, (
+        select {schema}.log_identity(), {schema}.log_start(wanted), (
             select array_agg(coalesce(known.last, 0) order by one.place)
             from unnest(wanted) with ordinality as one (topic, place)
             left join {schema}.log_counter as known on known.topic = one.topic);
@@ -373,6 +402,9 @@ begin
         where known.topic = one and (added > 0 or known.scanned <> horizon);
         total := total + added;
     end loop;
+    if total > 0 then
+        perform {schema}.log_flush_on_commit();
+    end if;
     return total;
 end $$;
 

@@ -47,11 +47,11 @@ macro_rules! is_used {
     };
 }
 const IS_USED: &str = concat!("select ", is_used!());
-/// Like [`IS_USED`], but also returns the current head of the log.
+/// Like [`IS_USED`], but also returns the current head of the log for a list of topic IDs.
 pub(super) const LOG_HEAD: &str = concat!(
     "select ",
     is_used!(),
-    ", pg_catalog.pg_current_snapshot()::text, {schema}.wall(), {schema}.log_identity()"
+    ", {schema}.log_start($1), {schema}.wall(), {schema}.log_identity()"
 );
 const IS_AHEAD: &str = "select {schema}.log_is_ahead()";
 

@@ -10,16 +10,15 @@ use coordinator_core::{BusError, Frame, Group, Instance, MemberId, Payload, Topi
 use uuid::Uuid;
 
 use super::PostgresBus;
-use super::publisher::NewLogRow;
+use super::publisher::{FLUSHES, NewLogRow};
 use crate::query::PortableParam;
 use crate::store_error::StoreError;
 use crate::transaction::{PgTx, query_one};
 pub(super) use commit_watcher::CommitWatcher;
 pub use statement::OutboxStatement;
 
-const INSERT: &str = "insert into {schema}.log \
-    (topic, name, origin, instance, stream, sequence, age, payload) \
-    values ($1::text::uuid, $2, $3, $4::text::uuid, $5, $6, $7, $8) returning xid::text";
+const VALUES: &str = "$1::text::uuid, $2::bytea, $3::bytea, $4::text::uuid, $5::bigint, \
+    $6::bigint, $7::bigint, $8::bytea";
 
 /// Publishes messages as part of your transaction. The messages are delivered if the transaction
 /// commits and discarded if it rolls back.
@@ -27,7 +26,8 @@ const INSERT: &str = "insert into {schema}.log \
 /// Create one with [`PostgresBackend::outbox`](crate::PostgresBackend::outbox). It requires durable
 /// messages ([`Spill::Always`](crate::Spill::Always)). You don't need to do anything after
 /// committing: this process watches for the commit and wakes the subscribers. If the process
-/// crashes before it can do so, subscribers still receive the message within a second.
+/// crashes before it can do so, subscribers still receive the message within a second. The commit
+/// waits for a disk flush, even if `synchronous_commit` is off.
 ///
 /// Messages within a transaction are delivered in order. By default, transactions are ordered
 /// by their first write, which may not be the order of their commits. For messages
@@ -115,7 +115,7 @@ impl Outbox {
     }
 
     async fn insert(&self, tx: &mut impl PgTx, row: &NewLogRow) -> Result<u64, StoreError> {
-        let insert = self.bus.connections.sql(INSERT);
+        let insert = self.bus.outbox_insert(VALUES);
         let params: [&dyn PortableParam; _] = [
             &row.topic.to_string(),
             &row.name.as_slice(),
@@ -133,6 +133,14 @@ impl Outbox {
 }
 
 impl PostgresBus {
+    /// Returns the statement that stores a row with these `values`, and returns its `xid`.
+    fn outbox_insert(&self, values: &str) -> String {
+        self.connections.sql(&format!(
+            "insert into {{schema}}.log (topic, name, origin, instance, stream, sequence, age, payload) \
+             select {values} where {FLUSHES} returning xid::text"
+        ))
+    }
+
     fn watch_commit(&self, xid: u64, topic: Uuid) {
         if let Some(commit_watcher) = &self.commit_watcher {
             commit_watcher.add(xid, topic);

@@ -31,7 +31,7 @@ use crate::server_info;
 use crate::session::{SILENT, Session, Target};
 use crate::store_error::StoreError;
 use notify_throttle::{NotifyThrottle, NotifyTime};
-pub(super) use rows::{NewLogRow, topic_id};
+pub(super) use rows::{FLUSHES, NewLogRow, topic_id};
 
 /// The maximum number of queued bytes (U8). Beyond this, publishers wait until there is room or
 /// they are canceled.
@@ -387,7 +387,7 @@ impl Connection {
         let (charset, insert) = if is_pooled {
             // The charset is irrelevant because no packets are sent through a pooler. Skip `SETUP`,
             // whose setting would leak to other clients.
-            (Charset::Ascii, format!("{} {}", rows::INSERT, rows::DURABLY))
+            (Charset::Ascii, format!("{} where {FLUSHES} and {}", rows::INSERT, rows::WARNS))
         } else {
             let rows = client.query_typed(SETUP, &[]).await.map_err(failed)?;
             let encoding = rows.first().map_or("", |row| row.get(0));

@@ -156,6 +156,7 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
         "simulated work can always be canceled; the planner's unit tests and the bindings' tests \
          of stuck callbacks cover the rule",
     ),
+    ("U9", "the simulation runs without a message log"),
     ("U10", "the simulation runs without a message log"),
     ("U11", "the simulation runs without a message log"),
     ("U12", "the simulation runs without a message log"),

@@ -13,11 +13,9 @@ use crate::bus::PostgresBus;
 use crate::bus::publisher::NewLogRow;
 use crate::store_error::kind_of;
 
-const INSERT: &str = "insert into {schema}.log \
-    (topic, name, origin, instance, stream, sequence, age, payload) \
-    values ($1::text::uuid, pg_catalog.decode($2, 'base64'), pg_catalog.decode($3, 'base64'), \
+const VALUES: &str = "$1::text::uuid, pg_catalog.decode($2, 'base64'), pg_catalog.decode($3, 'base64'), \
     $4::text::uuid, $5::text::bigint, $6::text::bigint, $7::text::bigint, \
-    pg_catalog.decode($8, 'base64')) returning xid::text";
+    pg_catalog.decode($8, 'base64')";
 
 /// The statement that publishes one message from your transaction, for drivers that
 /// [`PgTx`](crate::PgTx) doesn't support. Create it with
@@ -56,7 +54,7 @@ impl OutboxStatement {
             bus: bus.clone(),
             topic,
             topic_id: row.topic,
-            sql: bus.connections.sql(INSERT),
+            sql: bus.outbox_insert(VALUES),
             parameters: [
                 row.topic.to_string(),
                 STANDARD.encode(&row.name),

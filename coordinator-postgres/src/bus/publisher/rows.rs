@@ -24,11 +24,13 @@ pub(super) const INSERT_ONE: &str = "insert into {schema}.log \
     (topic, name, origin, instance, stream, sequence, age, beacon, payload) \
     values ($1, $2, $3, $4, $5, $6, $7, $8, $9)";
 
-/// A clause that makes an insert crash-safe regardless of session settings (U9). It also enables
-/// warnings, which is how the server reports a canceled wait for the standby (I8).
-pub(super) const DURABLY: &str = "where case pg_catalog.current_setting('synchronous_commit') when 'off' \
-    then pg_catalog.set_config('synchronous_commit', 'local', true) else '' end is not null \
-    and pg_catalog.set_config('client_min_messages', 'warning', true) is not null";
+/// A condition that makes an insert crash-safe regardless of session settings (U9).
+pub(in crate::bus) const FLUSHES: &str = "case pg_catalog.current_setting('synchronous_commit') when 'off' \
+    then pg_catalog.set_config('synchronous_commit', 'local', true) else '' end is not null";
+/// A condition that enables warnings, which is how the server reports a canceled wait for the
+/// standby (I8).
+pub(super) const WARNS: &str =
+    "pg_catalog.set_config('client_min_messages', 'warning', true) is not null";
 
 pub(super) const NUMBER: &str = "select {schema}.log_number($1::uuid[])";
 
@@ -114,7 +116,7 @@ impl Connection {
     async fn insert(&self, rows: &[NewLogRow]) -> Result<(), StoreError> {
         match rows {
             // Behind a pooler, every statement is replanned anyway, and only `insert` has the
-            // `DURABLY` clause.
+            // `FLUSHES` condition.
             [row] if matches!(self.insert_one, Sql::Prepared(_)) => {
                 let values: [&dyn Param; _] = [
                     &row.topic,

@@ -2,6 +2,7 @@
 
 mod channels;
 mod commits;
+mod crashes;
 mod disconnects;
 mod failovers;
 mod from_sql;

@@ -10,14 +10,14 @@ use tokio::time::advance;
 use super::kit::{Kit, MODES, Publisher, bus_of, subscribe, text};
 use crate::postgres::waits::with_time_stopped;
 
-/// Fails any transaction that stores a message with synchronous commit off.
+/// Fails any transaction that stores or numbers a message with synchronous commit off.
 const REQUIRE_FLUSH: &str = "
     create function {schema}.is_flushed() returns trigger language plpgsql as $$ begin
-        assert current_setting('synchronous_commit') <> 'off' or new.origin = 'outbox';
+        assert current_setting('synchronous_commit') <> 'off';
         return null;
     end $$;
-    create constraint trigger is_flushed after insert on {schema}.log initially deferred
-        for each row execute function {schema}.is_flushed()";
+    create constraint trigger is_flushed after insert or update on {schema}.log
+        initially deferred for each row execute function {schema}.is_flushed()";
 
 /// P7, U9: pooled and direct processes receive each other's messages, and all writes are flushed.
 #[tokio::test]
@@ -55,8 +55,12 @@ async fn stored_messages_pass_a_pooler_in_both_directions() {
         let message = "outbox".to_owned();
         outbox.publish(&mut transaction, &news, &message).await.unwrap();
         transaction.commit().await.unwrap();
+        let statement = outbox.statement(&news, &"statement".to_owned()).unwrap();
+        let parameters: Vec<_> = statement.parameters().iter().map(|it| it as _).collect();
+        let row = client.query_one(statement.sql(), &parameters).await.unwrap();
+        statement.inserted(row.get("xid")).unwrap();
         for feed in &mut feeds {
-            for expected in ["direct", "pooled", "outbox"] {
+            for expected in ["direct", "pooled", "outbox", "statement"] {
                 assert_eq!(text(&feed.frame().await), expected);
             }
         }
