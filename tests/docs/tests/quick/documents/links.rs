@@ -4,9 +4,15 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use coordinator_docs::tree::root;
+use coordinator_docs::tree::{self, root};
 
 use crate::documents::{TestResult, documents};
+
+/// These hold frozen copies, or made-up paths for their own tests.
+const UNCHECKED_CODE: [&str; 4] =
+    ["tests/released/", "tests/data/", "tests/docs/", "xtask/src/site"];
+/// The values of `{store}` in the error about an unknown URL parameter.
+const STORES: [&str; 5] = ["postgres", "mysql", "redis", "sqlite", "kubernetes"];
 
 #[test]
 fn every_path_link_and_anchor_resolves() -> TestResult {
@@ -17,6 +23,34 @@ fn every_path_link_and_anchor_resolves() -> TestResult {
     }
     assert!(violations.is_empty(), "{violations:#?}");
     Ok(())
+}
+
+#[test]
+fn every_page_that_a_comment_or_message_names_exists() -> TestResult {
+    let extensions = ["rs", "sql", "lua", "py", "pyi", "ts", "mts", "js", "mjs", "html", "toml"];
+    let (mut violations, mut count) = (Vec::new(), 0);
+    for path in tree::files(&root(), &extensions)? {
+        if !UNCHECKED_CODE.iter().any(|it| path.starts_with(it)) {
+            let code = fs::read_to_string(root().join(&path))?;
+            let pages = named_pages(&code);
+            count += pages.len();
+            violations
+                .extend(pages.iter().filter(|it| !exists(it)).map(|it| format!("{path}: {it}")));
+        }
+    }
+    assert!(count > 0, "the code names no pages");
+    assert!(violations.is_empty(), "{violations:#?}");
+    Ok(())
+}
+
+#[test]
+fn planted_broken_pages_in_code_are_found() {
+    let code = "// See docs/gone.md. `docs/tls.md`, ../docs/bus.md#retention, (GONE.md) and notes.md\n\
+        \"docs/bus.md#gone; docs/url-parameters.md#{store} or TESTING.md\"";
+    let mut pages = named_pages(code);
+    assert_eq!(pages.len(), 6 + STORES.len());
+    pages.retain(|it| !exists(it));
+    assert_eq!(pages, ["docs/gone.md", "GONE.md", "docs/bus.md#gone"]);
 }
 
 #[test]
@@ -41,6 +75,28 @@ fn planted_broken_paths_are_found() {
         "coordinator-node/README.md links to gone.md",
     ];
     assert_eq!(broken_paths("coordinator-node/README.md", text), expected);
+}
+
+/// Returns the manual's pages and the top-level documents that `code` names, with their anchors.
+fn named_pages(code: &str) -> Vec<String> {
+    let words = code.split(|c: char| !c.is_alphanumeric() && !"/.#-_{}".contains(c));
+    let mut pages = Vec::new();
+    for word in words.filter(|word| word.contains(".md")) {
+        let page = word.trim_matches(['.', '/']);
+        let name = page.split('.').next().unwrap_or_default();
+        if page.ends_with("#{store}") {
+            pages.extend(STORES.map(|store| page.replace("{store}", store)));
+        } else if page.starts_with("docs/") || name.chars().all(|c| c.is_ascii_uppercase()) {
+            pages.push(page.to_owned());
+        }
+    }
+    pages
+}
+
+fn exists(page: &str) -> bool {
+    let (path, anchor) = page.split_once('#').unwrap_or((page, ""));
+    let text = fs::read_to_string(root().join(path));
+    text.is_ok_and(|text| anchor.is_empty() || anchors(&text).contains(anchor))
 }
 
 /// Reports missing files. Links are relative to their document. Paths in backticks may also be
