@@ -2,6 +2,7 @@
 
 mod bindings;
 mod doctests;
+mod figures;
 mod links;
 mod manual;
 mod messages;
