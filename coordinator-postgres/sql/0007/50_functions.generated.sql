@@ -204,33 +204,16 @@ begin
     end if;
 end $$;
 
-create function {schema}.log_start(wanted uuid[])
-returns text language plpgsql volatile set enable_seqscan = off set jit = off
+create function {schema}.log_end(wanted uuid[])
+returns xid8 language plpgsql volatile set enable_seqscan = off set jit = off
 set plan_cache_mode = force_generic_plan as $$
-declare
-    -- Take this first, so that the query below sees every row that it shows, or that row's floor.
-    taken constant text[] := string_to_array(pg_current_snapshot()::text, ':');
-    unused constant bigint := 1 + (
-        select coalesce(max(greatest(
+begin
+    return (
+        select 1 + coalesce(max(greatest(
             (select log.xid from {schema}.log where log.topic = one.topic
                 order by log.xid desc, log.id desc limit 1),
             (select known.xid from {schema}.log_floor as known where known.topic = one.topic)
-        )::text::bigint), 0) from unnest(wanted) as one (topic));
-begin
-    return concat_ws(':', least(taken[1]::bigint, unused), least(taken[2]::bigint, unused), taken[3]);
-end $$;
-
-create or replace function {schema}.log_here(wanted uuid[], counted boolean)
-returns table (identity text, snapshot text, numbers bigint[]) language plpgsql volatile as $$
-begin
-    if counted then
-        perform {schema}.log_number(wanted);
-    end if;
-    return query
-        select {schema}.log_identity(), {schema}.log_start(wanted), (
-            select array_agg(coalesce(known.last, 0) order by one.place)
-            from unnest(wanted) with ordinality as one (topic, place)
-            left join {schema}.log_counter as known on known.topic = one.topic);
+        )::text::bigint), 0) from unnest(wanted) as one (topic))::text::xid8;
 end $$;
 
 create function {schema}.log_poll(
@@ -349,7 +332,7 @@ declare
 begin
     return query
         select lowest.xid::text, lowest.id from (
-            values (after_xid, after_id), (horizon, 0)
+            values (after_xid, after_id), (least(horizon, {schema}.log_end(wanted)), 0)
             union all
             select first.xid, first.id - 1 from unnest(wanted) as one (topic) cross join lateral (
                 select log.xid, log.id from {schema}.log
@@ -382,6 +365,30 @@ begin
             0)
         from unnest(wanted, after) with ordinality as one (topic, last_read, place)
         order by one.place);
+end $$;
+
+create or replace function {schema}.log_repair() returns bigint language plpgsql volatile as $$
+declare
+    unseen xid8;
+    mended bigint;
+begin
+    lock table {schema}.log in exclusive mode;
+    unseen := pg_snapshot_xmax(pg_current_snapshot());
+    with stray as (
+        select log.topic, log.xid, log.id, row_number() over (order by log.xid, log.id) as place
+        from {schema}.log where log.xid >= unseen
+    ), last as (
+        select coalesce(max(log.id), 0) as id from {schema}.log
+    )
+    update {schema}.log set xid = pg_current_xact_id(), id = last.id + stray.place
+    from stray, last where log.topic = stray.topic and log.xid = stray.xid and log.id = stray.id;
+    get diagnostics mended = row_count;
+    perform setval(pg_get_serial_sequence('{schema}.log', 'id'),
+        (select coalesce(max(log.id), 1) from {schema}.log));
+    delete from {schema}.log_floor as known where known.xid >= unseen;
+    update {schema}.log_counter set scanned = '0';
+    perform {schema}.log_flush_on_commit();
+    return mended;
 end $$;
 
 create or replace function {schema}.log_clean(alone bigint, retention bigint, counted boolean)

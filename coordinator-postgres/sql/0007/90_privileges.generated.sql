@@ -22,7 +22,7 @@ declare
         '{schema}.key_hash(relation regclass, key_column text, shard_count integer)',
         '{schema}.refuse_batch(code text, problem text)',
         '{schema}.log_flush_on_commit()',
-        '{schema}.log_start(wanted uuid[])',
+        '{schema}.log_end(wanted uuid[])',
         '{schema}.log_poll(wanted uuid[], after_xids xid8[], after_ids bigint[], floor_ids bigint[])',
         '{schema}.log_poll_numbers(wanted uuid[], after bigint[])',
         '{schema}.log_resume(wanted uuid[], after_xid xid8, after_id bigint, stored_at bigint, since bigint)',

@@ -143,22 +143,19 @@ begin
     return {schema}.memory() || '/' || birth;
 end $$;
 
--- Returns the snapshot that a new subscription starts after (U17). It ends at the topics' newest
--- message, because a crash can issue later transaction IDs again.
-create or replace function {schema}.log_start(wanted uuid[])
-returns text language plpgsql volatile set enable_seqscan = off set jit = off
+-- Returns the transaction ID after the topics' newest message, stored or deleted. A position must
+-- not pass it, because a crash can issue this and later IDs again (U9). To cover all of a snapshot's
+-- messages, call this after taking the snapshot.
+create or replace function {schema}.log_end(wanted uuid[])
+returns xid8 language plpgsql volatile set enable_seqscan = off set jit = off
 set plan_cache_mode = force_generic_plan as $$
-declare
-    -- Take this first, so that the query below sees every row that it shows, or that row's floor.
-    taken constant text[] := string_to_array(pg_current_snapshot()::text, ':');
-    unused constant bigint := 1 + (
-        select coalesce(max(greatest(
+begin
+    return (
+        select 1 + coalesce(max(greatest(
             (select log.xid from {schema}.log where log.topic = one.topic
                 order by log.xid desc, log.id desc limit 1),
             (select known.xid from {schema}.log_floor as known where known.topic = one.topic)
-        )::text::bigint), 0) from unnest(wanted) as one (topic));
-begin
-    return concat_ws(':', least(taken[1]::bigint, unused), least(taken[2]::bigint, unused), taken[3]);
+        )::text::bigint), 0) from unnest(wanted) as one (topic))::text::xid8;
 end $$;
 
 -- Returns the current head of the log. In counter mode, `numbers` holds the number of each topic's
@@ -170,7 +167,7 @@ begin
         perform {schema}.log_number(wanted);
     end if;
     return query
-        select {schema}.log_identity(), {schema}.log_start(wanted), (
+        select {schema}.log_identity(), pg_current_snapshot()::text, (
             select array_agg(coalesce(known.last, 0) order by one.place)
             from unnest(wanted) with ordinality as one (topic, place)
             left join {schema}.log_counter as known on known.topic = one.topic);
@@ -430,7 +427,7 @@ declare
 begin
     return query
         select lowest.xid::text, lowest.id from (
-            values (after_xid, after_id), (horizon, 0)
+            values (after_xid, after_id), (least(horizon, {schema}.log_end(wanted)), 0)
             union all
             select first.xid, first.id - 1 from unnest(wanted) as one (topic) cross join lateral (
                 select log.xid, log.id from {schema}.log
@@ -513,6 +510,7 @@ begin
         (select coalesce(max(log.id), 1) from {schema}.log));
     delete from {schema}.log_floor as known where known.xid >= unseen;
     update {schema}.log_counter set scanned = '0';
+    perform {schema}.log_flush_on_commit();
     return mended;
 end $$;
 

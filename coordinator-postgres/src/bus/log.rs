@@ -25,7 +25,7 @@ use crate::error::ConnectError;
 use crate::notifier::NotificationKind;
 use crate::pool::Pool;
 use crate::store_error::{StoreError, milliseconds, unsigned};
-use batch::Floors;
+use batch::{Floors, parse_xid};
 use cursor::LogIdentity;
 pub(super) use feed::LogFeed;
 use poller::Poller;
@@ -51,7 +51,8 @@ const IS_USED: &str = concat!("select ", is_used!());
 pub(super) const LOG_HEAD: &str = concat!(
     "select ",
     is_used!(),
-    ", {schema}.log_start($1), {schema}.wall(), {schema}.log_identity()"
+    ", pg_catalog.pg_current_snapshot()::text, {schema}.log_end($1)::text, {schema}.wall(), \
+     {schema}.log_identity()"
 );
 const IS_AHEAD: &str = "select {schema}.log_is_ahead()";
 
@@ -108,7 +109,8 @@ impl Log {
 
 /// Converts a [`LOG_HEAD`] row into a state positioned after all committed messages.
 pub(super) fn state_from_row(topics: &[Topic], row: &Row) -> ReadState {
-    ReadState::after_snapshot(topics, row.get(1), row.get(2), LogIdentity::of(row.get(3)))
+    let identity = LogIdentity::of(row.get(4));
+    ReadState::after_snapshot(topics, row.get(1), parse_xid(row.get(2)), row.get(3), identity)
 }
 
 /// Waits until the log is in use. Queries the store only after a notification.

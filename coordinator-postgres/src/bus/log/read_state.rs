@@ -27,10 +27,11 @@ pub(in crate::bus) struct ReadState {
 
 impl ReadState {
     /// Creates a state that skips everything visible in `snapshot`, which was taken at server time
-    /// `timestamp`.
+    /// `timestamp`. `end` is the transaction ID after the topics' newest message.
     pub(super) fn after_snapshot(
         topics: &[Topic],
         snapshot: &str,
+        end: u64,
         timestamp: i64,
         identity: LogIdentity,
     ) -> Self {
@@ -38,13 +39,14 @@ impl ReadState {
         Self {
             log_topics: LogTopics::new(topics),
             position: LogPosition::Watermark {
-                xid: snapshot.xmin().saturating_sub(1),
+                xid: snapshot.xmin().min(end).saturating_sub(1),
                 id: i64::MAX,
             },
             identity,
             timestamp,
             already_committed: Some(AlreadyCommitted {
                 snapshot,
+                end,
                 taken_at: timestamp,
                 received_at: Instant::now(),
                 stored_by: None,
@@ -58,7 +60,9 @@ impl ReadState {
         let Some(start) = &self.already_committed else { return false };
         match (start.stored_by, &self.position) {
             (Some(latest), _) => start.snapshot.is_visible(row.xid) && row.timestamp <= latest,
-            (None, LogPosition::Watermark { .. }) => start.snapshot.is_visible(row.xid),
+            (None, LogPosition::Watermark { .. }) => {
+                row.xid < start.end && start.snapshot.is_visible(row.xid)
+            }
             // The numbers already exclude those rows. The snapshot could also match new ones,
             // because a crash reuses the transaction IDs of asynchronous commits that it lost.
             (None, LogPosition::Numbers(_)) => false,
@@ -81,6 +85,8 @@ impl ReadState {
 #[derive(Debug, Clone)]
 pub(super) struct AlreadyCommitted {
     snapshot: Snapshot,
+    /// A crash can issue the snapshot's transaction IDs again from here on (U9).
+    end: u64,
     /// The server time of the snapshot, in milliseconds.
     taken_at: i64,
     received_at: Instant,

@@ -29,8 +29,8 @@ const COLUMNS: &str = "identity, snapshot, floor_xid, floor_id, waiting, \
 
 const READ: &str = "{schema}.log_read($1::text[]::uuid[], $2, $3::text::xid8, $4, $5, $6)";
 const READ_NUMBERS: &str = "{schema}.log_read_numbers($1::text[]::uuid[], $2, $3, $4, $5)";
-const HEAD: &str = "select identity, snapshot, numbers, {schema}.wall() \
-    from {schema}.log_here($1::text[]::uuid[], $2)";
+const HEAD: &str = "select identity, snapshot, numbers, {schema}.wall(), \
+    {schema}.log_end($1::text[]::uuid[])::text from {schema}.log_here($1::text[]::uuid[], $2)";
 const RESUME: &str = "select xid, id \
     from {schema}.log_resume($1::text[]::uuid[], $2::text::xid8, $3, $4, $5)";
 const RESUME_NUMBERS: &str = "select {schema}.log_resume_numbers($1::text[]::uuid[], $2, $3, $4)";
@@ -126,7 +126,9 @@ impl Log {
         let row = self.row(HEAD, &[&ids, &uses_counter]).await?;
         let identity = LogIdentity::of(row.try_get(0)?);
         let timestamp = row.try_get(3)?;
-        let mut state = ReadState::after_snapshot(topics, row.try_get(1)?, timestamp, identity);
+        let end = parse_xid(row.try_get(4)?);
+        let mut state =
+            ReadState::after_snapshot(topics, row.try_get(1)?, end, timestamp, identity);
         if uses_counter {
             let numbers: Option<Vec<i64>> = row.try_get(2)?;
             state.position = LogPosition::Numbers(numbers.unwrap_or_default());

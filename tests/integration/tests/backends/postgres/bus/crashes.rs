@@ -1,6 +1,8 @@
 //! What a subscriber receives after the server crashes, and issues transaction IDs again (U9, U17).
 
-use coordinator_core::{FeedEvent, Start};
+use std::time::Duration;
+
+use coordinator_core::{Cursor, FeedEvent, Start};
 use coordinator_harness::{Postgres, Schema};
 use coordinator_postgres::{Cursors, Spill};
 
@@ -63,6 +65,22 @@ async fn a_crash_just_after_subscribing_skips_no_new_message() {
     for feed in &mut feeds {
         assert_eq!(next_message(feed).await, "after");
     }
+}
+
+/// U15: the cursor is from a log whose transaction IDs were ahead of this server's.
+#[tokio::test]
+async fn a_crash_just_after_resuming_in_a_new_log_skips_no_new_message() {
+    let Some((server, kit)) = start().await else { return };
+    let bus = kit.bus().await;
+    use_transaction_ids(&kit).await;
+    let cursor = Cursor::new("w1.0000000000000001.0.1000000.1");
+    let mut feed = subscribe(&bus, "g/topic/news", Start::After(cursor)).await;
+    assert!(matches!(feed.event().await, FeedEvent::Gap(_)));
+    feed.assert_silent(Duration::from_millis(200)).await;
+
+    crash(&server).await;
+    run(&kit, "select {schema}.publish('g', 'news', 'after')").await;
+    assert_eq!(next_message(&mut feed).await, "after");
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
-//! What a subscriber receives after a standby is promoted (U15, U17).
+//! What a subscriber receives after a standby is promoted or a backup is restored (U15, U17).
 //!
-//! Each test promotes one standby, with a schema for each cursor mode and a topic for each case. A
+//! Each promotion test uses one standby, with a schema for each cursor mode and a topic for each case. A
 //! feed only reads the log while it is polled, so the test decides what it has read by then.
 
 use std::sync::Arc;
@@ -275,4 +275,24 @@ async fn a_promotion_that_loses_commits_skips_nothing_that_exists() {
         failures.extend(subscriber.failures(&cluster, &admin).await);
     }
     assert!(failures.is_empty(), "{failures:#?}");
+}
+
+/// The application has subscribed to an emptied store by the time that its backup is restored.
+#[tokio::test]
+async fn a_subscriber_to_new_messages_does_not_receive_restored_ones() {
+    let Some(kit) = Kit::durable(Cursors::Watermark) else { return };
+    let (bus, client) = (kit.bus().await, kit.client().await);
+    let run = async |statements| client.batch_execute(&kit.sql(statements)).await.unwrap();
+    run("select {schema}.publish('g', 'news', 'old');
+        update {schema}.log set at = at - interval '1 hour';
+        create temporary table backup as table {schema}.log;
+        delete from {schema}.log")
+    .await;
+    let mut feed = Reader(bus.subscribe(&[wire("news")], Start::Now).await.unwrap());
+    run(
+        "insert into {schema}.log overriding system value table backup; select {schema}.restored()",
+    )
+    .await;
+    run("select {schema}.publish('g', 'news', 'new')").await;
+    assert_eq!([next(&mut feed).await, next(&mut feed).await], ["gap", "new"]);
 }

@@ -78,7 +78,7 @@ impl Kit {
         let ended = client
             .query(
                 "select pid, pg_terminate_backend(pid) from pg_stat_activity where application_name = $1 \
-                 and query ~ '[*]/ listen|select is_standby|select exists.*log_start'",
+                 and query ~ '[*]/ listen|select is_standby|select exists.*pg_current_snapshot'",
                 &[&self.config.application_name],
             )
             .await;
