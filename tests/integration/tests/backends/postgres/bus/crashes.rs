@@ -1,18 +1,18 @@
 //! What a subscriber receives after the server crashes, and issues transaction IDs again (U9, U17).
 
-use std::time::Duration;
-
 use coordinator_core::{Cursor, FeedEvent, Start};
 use coordinator_harness::{Postgres, Schema};
 use coordinator_postgres::{Cursors, Spill};
 
 use super::kit::{Kit, Reader, subscribe, text};
+use crate::postgres::waits::{LONG, until};
 
 /// Starts a server that keeps unflushed WAL in memory for as long as it can.
 async fn start() -> Option<(Postgres, Kit)> {
     let server = Postgres::start(&[("wal_writer_delay", "10s")]).await.unwrap()?;
     let kit = Kit::at(Schema::at(server.url()), |config| {
-        config.spill(Spill::Always).cursors(Cursors::Watermark)
+        // A cleanup would flush the WAL.
+        config.spill(Spill::Always).cursors(Cursors::Watermark).retention(LONG).cleanup(false)
     });
     Some((server, kit))
 }
@@ -71,12 +71,14 @@ async fn a_crash_just_after_subscribing_skips_no_new_message() {
 #[tokio::test]
 async fn a_crash_just_after_resuming_in_a_new_log_skips_no_new_message() {
     let Some((server, kit)) = start().await else { return };
-    let bus = kit.bus().await;
-    use_transaction_ids(&kit).await;
+    let (bus, admin) = (kit.bus().await, kit.client().await);
     let cursor = Cursor::new("w1.0000000000000001.0.1000000.1");
     let mut feed = subscribe(&bus, "g/topic/news", Start::After(cursor)).await;
+    use_transaction_ids(&kit).await;
     assert!(matches!(feed.event().await, FeedEvent::Gap(_)));
-    feed.assert_silent(Duration::from_millis(200)).await;
+    // The feed only reads again when it is polled, so this remains its last statement.
+    let resumed = "select from pg_stat_activity where state = 'idle' and query ~ 'resumed[.]'";
+    until("the feed resumes", async || admin.execute(resumed, &[]).await.unwrap() > 0).await;
 
     crash(&server).await;
     run(&kit, "select {schema}.publish('g', 'news', 'after')").await;
