@@ -28,7 +28,8 @@ fn every_path_link_and_anchor_resolves() -> TestResult {
 #[test]
 fn every_page_that_a_comment_or_message_names_exists() -> TestResult {
     let extensions = ["rs", "sql", "lua", "py", "pyi", "ts", "mts", "js", "mjs", "html", "toml"];
-    let (mut violations, mut count) = (Vec::new(), 0);
+    let mut violations = Vec::new();
+    let mut count = 0;
     for path in tree::files(&root(), &extensions)? {
         if !UNCHECKED_CODE.iter().any(|it| path.starts_with(it)) {
             let code = fs::read_to_string(root().join(&path))?;

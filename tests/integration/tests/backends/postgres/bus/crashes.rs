@@ -2,9 +2,9 @@
 
 use coordinator_core::{Cursor, FeedEvent, Start};
 use coordinator_harness::{Postgres, Schema};
-use coordinator_postgres::{Cursors, Spill};
+use coordinator_postgres::{Cursors, PostgresBackend, Spill};
 
-use super::kit::{Kit, Reader, subscribe, text};
+use super::kit::{Kit, Reader, bus_of, subscribe, text};
 use crate::postgres::waits::{LONG, until};
 
 /// Starts a server that keeps unflushed WAL in memory for as long as it can.
@@ -21,8 +21,8 @@ async fn run(kit: &Kit, statements: &str) {
     kit.client().await.batch_execute(&kit.sql(statements)).await.expect(statements);
 }
 
-/// Uses up transaction IDs without flushing. Their records fit in a new WAL page, because the
-/// server writes a full one at once.
+/// Uses up transaction IDs without flushing. Their records must fit in one new WAL page, because
+/// the server writes out each page that fills up.
 async fn use_transaction_ids(kit: &Kit) {
     run(kit, "select pg_switch_wal()").await;
     run(kit, &"begin; select pg_current_xact_id(); commit;".repeat(100)).await;
@@ -46,9 +46,8 @@ async fn next_message(feed: &mut Reader) -> String {
 async fn a_crash_just_after_subscribing_skips_no_new_message() {
     let Some((server, kit)) = start().await else { return };
     let durable = kit.bus().await;
-    let best_effort =
-        Kit { config: kit.config.clone().spill(Spill::Overflow), schema: Schema::at(server.url()) };
-    let best_effort = best_effort.bus().await;
+    let config = kit.config.clone().spill(Spill::Overflow);
+    let best_effort = bus_of(PostgresBackend::connect(config).await.unwrap());
     run(&kit, "select {schema}.publish('g', 'used', 'before')").await;
     use_transaction_ids(&kit).await;
     let mut feeds = Vec::new();
@@ -71,7 +70,8 @@ async fn a_crash_just_after_subscribing_skips_no_new_message() {
 #[tokio::test]
 async fn a_crash_just_after_resuming_in_a_new_log_skips_no_new_message() {
     let Some((server, kit)) = start().await else { return };
-    let (bus, admin) = (kit.bus().await, kit.client().await);
+    let bus = kit.bus().await;
+    let admin = kit.client().await;
     let cursor = Cursor::new("w1.0000000000000001.0.1000000.1");
     let mut feed = subscribe(&bus, "g/topic/news", Start::After(cursor)).await;
     use_transaction_ids(&kit).await;

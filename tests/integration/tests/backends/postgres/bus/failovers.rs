@@ -281,7 +281,8 @@ async fn a_promotion_that_loses_commits_skips_nothing_that_exists() {
 #[tokio::test]
 async fn a_subscriber_to_new_messages_does_not_receive_restored_ones() {
     let Some(kit) = Kit::durable(Cursors::Watermark) else { return };
-    let (bus, client) = (kit.bus().await, kit.client().await);
+    let bus = kit.bus().await;
+    let client = kit.client().await;
     let run = async |statements| client.batch_execute(&kit.sql(statements)).await.unwrap();
     run("select {schema}.publish('g', 'news', 'old');
         update {schema}.log set at = at - interval '1 hour';
