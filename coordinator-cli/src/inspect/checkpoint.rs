@@ -45,6 +45,7 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:
   coordinator checkpoint reset orders/17
   coordinator checkpoint reset tenants/acme --to 1500 --live
+  coordinator checkpoint reset orders/17 --if-at 1499 --to 1500 --live
   coordinator checkpoint reset --all orders --live
   coordinator checkpoint reset --all invoices --to 1500 --new-shards 64")]
     Reset(Reset),

@@ -29,6 +29,10 @@ pub(crate) struct Reset {
     /// The new position [default: start from the beginning]
     #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
     to: Option<Position>,
+    /// Fail unless the saved position is still exactly this; '' means that there is none yet
+    #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
+    #[arg(conflicts_with_all = ["all", "new_shards", "new_item"])]
+    if_at: Option<Position>,
     /// Restart running work from the new position, instead of failing
     #[arg(long)]
     live: bool,
@@ -99,8 +103,9 @@ impl Reset {
                 return Err(unknown);
             }
         }
-        let previous = match work {
-            Work::Shard(shard) if !self.live => {
+        let previous = match (work, &self.if_at) {
+            (_, Some(expected)) => self.reset_if_at(operator, located, expected).await?,
+            (Work::Shard(shard), None) if !self.live => {
                 self.reset_unowned(operator, keyspace, *shard).await?
             }
             _ => self.reset(operator, keyspace, Some(work)).await?,
@@ -128,6 +133,24 @@ impl Reset {
         let placement = operator.placement();
         let reset = placement.reset_checkpoints(&*keyspace.name, work.cloned(), self.to.clone());
         overwrite(&placement, &keyspace.name, work, reset).await
+    }
+
+    async fn reset_if_at(
+        &self,
+        operator: &Operator,
+        Located { keyspace, work }: &Located,
+        expected: &Position,
+    ) -> Result<Positions> {
+        let name = keyspace.name.as_str();
+        if !self.live {
+            ensure_unowned(operator, name, Some(work)).await?;
+        }
+        let expected = (!expected.as_str().is_empty()).then(|| expected.clone());
+        operator
+            .placement()
+            .reset_checkpoint_if_at(name, work.clone(), expected.clone(), self.to.clone())
+            .await?;
+        Ok([(work.clone(), expected)].into())
     }
 
     /// Resets a shard without the planner's help, so this also works in a fleet of older versions.

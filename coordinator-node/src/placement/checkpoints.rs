@@ -165,6 +165,11 @@ pub(super) enum Edit {
     Keep,
     Clear,
     Set(Position),
+    /// Sets or clears the position if it is `expected`, and keeps it otherwise.
+    IfAt {
+        expected: Option<Position>,
+        new: Option<Position>,
+    },
 }
 
 impl From<Option<Position>> for Edit {
@@ -236,13 +241,14 @@ async fn write(
 
     let is_written = match edit {
         Edit::Keep => true,
-        Edit::Clear if previous.is_none() => true,
-        Edit::Clear => {
+        Edit::IfAt { expected, .. } if expected != previous => true,
+        Edit::Clear | Edit::IfAt { new: None, .. } if previous.is_none() => true,
+        Edit::Clear | Edit::IfAt { new: None, .. } => {
             let cleared = StoredCheckpoint { fence, position: None };
             let replace = checkpoints.replace(group, &keyspace, shard, &cleared);
             call(replace, CheckpointError::kind).await?
         }
-        Edit::Set(position) => {
+        Edit::Set(position) | Edit::IfAt { new: Some(position), .. } => {
             let checkpoint = Checkpoint::new(group.clone(), keyspace, shard, fence, position);
             call(checkpoints.save(&checkpoint), CheckpointError::kind).await? == Save::Saved
         }

@@ -1,6 +1,7 @@
 //! The error type for operator controls and owner lookups.
 
-use coordinator_core::{BadName, BoxError, Keyspace, MemberId, with_causes};
+use coordinator_core::__private::excerpt;
+use coordinator_core::{BadName, BoxError, Keyspace, MemberId, Position, Work, with_causes};
 
 /// The number of members that a message names.
 const MAX_LISTED: usize = 5;
@@ -41,6 +42,19 @@ pub enum PlacementError {
         /// The member that is, or may be about to become, the planner.
         member: MemberId,
     },
+    /// A conditional reset found a different position, and left it unchanged.
+    #[error(
+        "did not reset {keyspace}/{work}, because its position has moved: {}",
+        describe(.found.as_ref())
+    )]
+    PositionMoved {
+        /// The keyspace or item set.
+        keyspace: Keyspace,
+        /// The shard or item.
+        work: Work,
+        /// Its position.
+        found: Option<Position>,
+    },
     /// An argument is invalid, or the store rejected the request. Not retryable.
     #[error("{}", with_causes(&**source))]
     Rejected {
@@ -69,6 +83,13 @@ impl PlacementError {
 impl From<BadName> for PlacementError {
     fn from(error: BadName) -> Self {
         Self::rejected(error)
+    }
+}
+
+fn describe(position: Option<&Position>) -> String {
+    match position {
+        Some(position) => format!("it is at `{}`", excerpt(position.as_str())),
+        None => "it has no saved position".to_owned(),
     }
 }
 

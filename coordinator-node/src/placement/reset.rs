@@ -47,19 +47,50 @@ impl Placement {
         work: Option<Work>,
         position: Option<Position>,
     ) -> Result<BTreeMap<Work, Option<Position>>> {
-        self.reset(&keyspace.into(), work, position).await
+        self.reset(&keyspace.into(), work, position.into()).await
+    }
+
+    /// Like [`reset_checkpoints`](Self::reset_checkpoints) for one shard or item, but only if its
+    /// position is still `expected`, where `None` means that it has no position. A running owner
+    /// can't save between the comparison and the write.
+    ///
+    /// # Errors
+    /// Returns [`PlacementError::PositionMoved`] if the position differs. The owner keeps running,
+    /// unless it moved the position during this call, in which case it restarts from there.
+    pub async fn reset_checkpoint_if_at(
+        &self,
+        keyspace: impl Into<Keyspace>,
+        work: impl Into<Work>,
+        expected: Option<Position>,
+        position: Option<Position>,
+    ) -> Result<()> {
+        let keyspace = keyspace.into();
+        let work = work.into();
+        let check = |found: Option<Position>| {
+            if found == expected {
+                return Ok(());
+            }
+            let keyspace = keyspace.clone();
+            Err(PlacementError::PositionMoved { keyspace, work: work.clone(), found })
+        };
+        // Only the comparison under the fence is safe (O3), but fencing restarts the owner.
+        let stored = self.checkpoint(keyspace.clone(), work.clone()).await?;
+        check(stored.and_then(|stored| stored.position))?;
+        let edit = Edit::IfAt { expected: expected.clone(), new: position };
+        let previous = self.reset(&keyspace, Some(work.clone()), edit).await?;
+        check(previous.into_values().flatten().next())
     }
 
     fn reset<'f>(
         &'f self,
         keyspace: &'f Keyspace,
         work: Option<Work>,
-        position: Option<Position>,
+        edit: Edit,
     ) -> Precompiled<'f, Result<BTreeMap<Work, Option<Position>>>> {
         Precompiled::new(async move {
             let store = &self.store;
             store.checkpoints()?;
-            if let Some(position) = &position {
+            if let Edit::Set(position) | Edit::IfAt { new: Some(position), .. } = &edit {
                 check_position(position)?;
             }
             let document = store.document(keyspace).await?;
@@ -77,7 +108,6 @@ impl Placement {
                 None => work_in(&document).map(|(_, work)| work).collect(),
             };
 
-            let edit = Edit::from(position);
             let mut overwrite = Overwrite::default();
             for batch in targets.chunks(BATCH) {
                 overwrite.pending = batch.iter().map(|work| (work.clone(), edit.clone())).collect();

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::{Fleet, Starts, assert_rejected, at};
 use crate::support::fleet::until;
-use crate::support::{node, pass};
+use crate::support::{node, pass, within};
 
 const PERIOD: Duration = Duration::from_millis(100);
 
@@ -41,6 +41,53 @@ async fn an_owner_that_has_not_claimed_its_checkpoint_cannot_overwrite_a_reset()
     assert!(matches!(old.save(99).await, Err(SaveError::Lost(_))));
     drop(old);
     assert_eq!(shards.next().await.unwrap().load().await.unwrap(), Some(7));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_conditional_reset_of_a_moved_position_does_not_disturb_the_owner() {
+    let fleet = Fleet::of(&[]).await;
+    let node = node(&fleet.store, "a").await;
+    let mut shards = node.shards(ShardConfig::new("orders", 1)).await.unwrap();
+    let shard = shards.next().await.unwrap();
+    shard.save(2).await.unwrap();
+    for expected in [None, Some(at(1))] {
+        let reset = fleet.placement.reset_checkpoint_if_at("orders", 0, expected, Some(at(7)));
+        let error = reset.await.unwrap_err().to_string();
+        assert_eq!(error, "did not reset orders/0, because its position has moved: it is at `2`");
+    }
+    timeout(Duration::from_secs(30), shard.draining()).await.unwrap_err();
+    shard.save(3).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_conditional_reset_never_overwrites_a_concurrent_save() {
+    for steps in 0.. {
+        let fleet = Fleet::of(&[]).await;
+        let node = node(&fleet.store, "a").await;
+        let mut shards = node.shards(ShardConfig::new("orders", 1)).await.unwrap();
+        let shard = shards.next().await.unwrap();
+        fleet.store.link("operator").delay(PERIOD);
+        let reset = fleet.placement.reset_checkpoint_if_at("orders", 0, None, Some(at(7)));
+        let save = async {
+            tokio::time::sleep(PERIOD * steps).await;
+            shard.save(2).await
+        };
+        let (reset, saved) = tokio::join!(reset, save);
+        if saved.is_err() {
+            reset.unwrap();
+            assert_eq!(fleet.positions().await, ["7"]);
+            assert!(steps > 2, "no save raced with the reset");
+            break;
+        }
+        assert!(matches!(reset, Err(PlacementError::PositionMoved { .. })), "after {steps} steps");
+        assert_eq!(fleet.positions().await, ["2"]);
+        // An owner that was fenced off must be restarted.
+        if shard.save(2).await.is_err() {
+            drop(shard);
+            let restarted = within(30.0, shards.next()).await.unwrap();
+            assert_eq!(restarted.load().await.unwrap(), Some(2));
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -154,6 +154,10 @@ async fn a_live_reset_restarts_the_owner_from_the_new_position() {
         .assert_outputs(&[
             ("checkpoint reset orders", 2, "use --all"),
             ("checkpoint reset --all orders", 1, "pass --live"),
+            ("checkpoint reset --all orders --if-at a --live", 2, "cannot be used with"),
+            ("checkpoint reset 1 --if-at a --to 8", 1, "pass --live"),
+            ("checkpoint reset 1 --if-at b --to 8 --live", 1, "has moved: it is at `a`"),
+            ("checkpoint reset 1 --if-at= --to 8 --live", 1, "has moved: it is at `a`"),
             ("checkpoint reset 1 --to 7 --live", 0, "previous position: a"),
         ])
         .await;
