@@ -16,6 +16,7 @@ pub(crate) mod keyspace;
 mod list_check;
 mod manual;
 pub(crate) mod planner;
+mod poison;
 mod router;
 mod run;
 mod sharding;

@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 
 use anyhow::{Context as _, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coordinator_node::{Bytes, Incoming, Message, Operator, Start, Topic};
+use coordinator_node::{Bytes, Cursor, Incoming, Message, Operator, Start, Topic};
 use jiff::Timestamp;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, stdin};
@@ -23,8 +23,8 @@ pub(crate) enum Command {
     /// In a terminal, each line shows the time, sender and payload. When piped, the output is just
     /// the raw payloads, each followed by a newline. Gaps are reported on stderr.
     ///
-    /// With --json, each line is either a message (`origin`, plus `text` or `base64`) or a gap
-    /// (`gap` and `missing`).
+    /// With --json, each line is either a message (`origin` and `cursor`, plus `text` or `base64`) or
+    /// a gap (`gap`, `missing` and `cursor`). The cursor is null unless the message is stored.
     #[command(after_help = "Examples:
   coordinator bus tail prices
   coordinator bus tail prices -n 1 --json")]
@@ -111,8 +111,10 @@ impl Tail {
                     self.print(&message)?;
                     count += 1;
                 }
-                Incoming::Gap(gap) => self.report_gap(&gap.cause.to_string(), gap.missing)?,
-                Incoming::Malformed(bad) => self.report_gap(&bad.error.to_string(), Some(1))?,
+                Incoming::Gap(gap) => self.report_gap(&gap.cause.to_string(), gap.missing, None)?,
+                Incoming::Malformed(bad) => {
+                    self.report_gap(&bad.error.to_string(), Some(1), bad.cursor.as_ref())?;
+                }
             }
         }
         Ok(())
@@ -122,10 +124,12 @@ impl Tail {
         let origin = message.origin.as_str();
         let payload = &*message.payload;
         if self.output.json {
-            return print_json(&match str::from_utf8(payload) {
-                Ok(text) => json!({ "origin": origin, "text": text }),
-                Err(_) => json!({ "origin": origin, "base64": BASE64_STANDARD.encode(payload) }),
-            });
+            let cursor = message.cursor.as_ref().map(Cursor::as_str);
+            let (field, value) = match str::from_utf8(payload) {
+                Ok(text) => ("text", text.to_owned()),
+                Err(_) => ("base64", BASE64_STANDARD.encode(payload)),
+            };
+            return print_json(&json!({ "origin": origin, "cursor": cursor, field: value }));
         }
         if !std::io::stdout().is_terminal() {
             return print_data(payload);
@@ -134,9 +138,10 @@ impl Tail {
         print_data(&[head.as_bytes(), payload].concat())
     }
 
-    fn report_gap(&self, cause: &str, missing: Option<u64>) -> Result<()> {
+    fn report_gap(&self, cause: &str, missing: Option<u64>, cursor: Option<&Cursor>) -> Result<()> {
         if self.output.json {
-            return print_json(&json!({ "gap": cause, "missing": missing }));
+            let cursor = cursor.map(Cursor::as_str);
+            return print_json(&json!({ "gap": cause, "missing": missing, "cursor": cursor }));
         }
         note(&format!("some messages may have been missed: {cause}"));
         Ok(())

@@ -1,5 +1,7 @@
 //! Consumes a durable topic on one shard, and keeps the cursor in its checkpoint (U26).
 
+mod position;
+
 use std::fmt;
 use std::num::NonZeroU16;
 
@@ -10,14 +12,17 @@ use coordinator_core::{
 use tracing::warn;
 
 use super::guard::OwnedShard;
+use super::keyspace::ConsumedTopic;
 use crate::bus::{Incoming, Subscription};
 use crate::errors::SaveError;
+use position::{Format, Position};
 
 /// Reads a durable topic and saves its own position, created by [`OwnedShard::consume`].
 ///
 /// Each call to [`next`](Self::next) declares that the previous item has been handled, so finish
 /// with one item before you ask for another. If you leave the loop early, whether by `?`, `break` or
-/// a panic, the current message is delivered again.
+/// a panic, the current message is delivered again. If that keeps happening, a warning gives the
+/// command that skips it.
 ///
 /// ```
 /// use coordinator_node::{Incoming, Node, RunError, ShardConfig, Topic};
@@ -47,17 +52,7 @@ use crate::errors::SaveError;
 pub struct TopicConsumer<'a, T> {
     shard: &'a OwnedShard,
     subscription: Subscription<T>,
-    format: Format,
-    /// The cursor of the item that `next` last returned, until the store has confirmed it.
-    unsaved: Option<Cursor>,
-}
-
-/// How a cursor is written. Each language keeps the form that its own `load` returns as a cursor, so
-/// that a hand-written loop can take over from a consumer.
-#[derive(Debug, Clone, Copy)]
-enum Format {
-    Text,
-    JsonString,
+    position: Position,
 }
 
 impl OwnedShard {
@@ -95,7 +90,8 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
     ) -> Result<Self, ConsumeError> {
         check(shard, topic.untyped())?;
         let served = &shard.lease.served;
-        let start = start_after(&served.keyspace, shard.load::<String>().await?.as_deref());
+        let position = Position::load(shard, format).await?;
+        let start = position.start(&served.keyspace);
         let subscribe = |start| served.bus.subscribe(topic).start(start);
         let subscription = match (subscribe(start.clone()).await, start) {
             (Err(BusError::Rejected { source, .. }), Start::After(cursor)) => {
@@ -106,7 +102,7 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
             }
             (subscribed, _) => subscribed?,
         };
-        Ok(Self { shard, subscription, format, unsaved: None })
+        Ok(Self { shard, subscription, position })
     }
 
     /// Saves the position of the previous item, and then waits for the next one. Returns `None` when
@@ -126,7 +122,7 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
             return Ok(None);
         };
         let keyspace = &self.shard.lease.served.keyspace;
-        self.unsaved = match &incoming {
+        let cursor = match &incoming {
             Incoming::Message(message) => message.cursor.clone(),
             Incoming::Malformed(bad) => {
                 warn!(%keyspace, error = %bad.error, "topic consumer cannot decode a message");
@@ -139,6 +135,7 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
                 None
             }
         };
+        self.position.delivered(cursor);
         Ok(Some(incoming))
     }
 
@@ -148,15 +145,7 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
     /// # Errors
     /// Fails as [`OwnedShard::save`] does.
     pub async fn save(&mut self) -> Result<(), ConsumeError> {
-        if let Some(cursor) = &self.unsaved {
-            let position = match self.format {
-                Format::Text => cursor.to_string(),
-                Format::JsonString => format!("\"{cursor}\""),
-            };
-            self.shard.save(position).await?;
-            self.unsaved = None;
-        }
-        Ok(())
+        Ok(self.position.save(self.shard).await?)
     }
 }
 
@@ -164,7 +153,7 @@ impl<T> fmt::Debug for TopicConsumer<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TopicConsumer")
             .field("subscription", &self.subscription)
-            .field("unsaved", &self.unsaved)
+            .field("position", &self.position)
             .finish_non_exhaustive()
     }
 }
@@ -180,28 +169,11 @@ fn check(shard: &OwnedShard, topic: Topic) -> Result<(), ConsumeError> {
         return Err(ConsumeError::NotDurable { topic });
     }
     topic.check().map_err(|bad| BusError::rejected("subscribe to", &topic, bad))?;
-    let first = lease.consumed_topic.get_or_init(|| topic.clone());
+    let first = &lease.consumed_topic.get_or_init(|| ConsumedTopic::new(topic.clone())).topic;
     if *first != topic {
         return Err(ConsumeError::SecondTopic { keyspace, first: first.clone() });
     }
     Ok(())
-}
-
-/// Interprets a checkpoint in either [`Format`].
-fn start_after(keyspace: &Keyspace, checkpoint: Option<&str>) -> Start {
-    match checkpoint {
-        None => Start::Oldest,
-        // A hand-written loop in Python or Node saves this for a message that has no cursor.
-        Some("null") => {
-            warn!(%keyspace, "the checkpoint is null instead of a cursor, so the position is unknown; \
-                replaying every stored message, including those that were already handled");
-            Start::Oldest
-        }
-        Some(text) => {
-            let unquoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
-            Start::After(Cursor::new(unquoted.unwrap_or(text)))
-        }
-    }
 }
 
 /// An error from [`OwnedShard::consume`] or its [`TopicConsumer`].

@@ -2,6 +2,7 @@
 //! planner candidate.
 
 mod config;
+mod consumed_topic;
 mod driver;
 mod served;
 mod service;
@@ -10,6 +11,7 @@ mod shard_lease;
 mod table_readers;
 
 pub use config::{DEFAULT_SHARDS, OnError, ShardConfig};
+pub(crate) use consumed_topic::ConsumedTopic;
 #[doc(inline)]
 pub use coordinator_core::machine::planner::Handoff;
 pub(crate) use served::{ShardHandler, Stop};

@@ -6,11 +6,11 @@ use std::sync::{Arc, OnceLock};
 
 use coordinator_core::__private::item_checkpoint;
 use coordinator_core::{
-    Backend, Epoch, FencingToken, Incarnation, Key, Keyspace, Layout, Lease, Routing, ShardId,
-    Topic, Work,
+    Backend, Epoch, FencingToken, Incarnation, Key, Keyspace, Layout, Lease, Routing, ShardId, Work,
 };
 use tracing::info;
 
+use super::consumed_topic::ConsumedTopic;
 use super::served::{KeepAlive, ServeRequest, ServedKeyspace};
 use crate::lease::{LeaseState, SharedWindow};
 use crate::runtime::active_work::{WorkKind, WorkTicket};
@@ -46,7 +46,7 @@ pub(crate) struct ShardLease {
     /// Whether we have claimed the checkpoint with our token.
     pub(crate) claimed: AtomicBool,
     /// The topic whose cursor a consumer keeps in the checkpoint.
-    pub(crate) consumed_topic: OnceLock<Topic>,
+    pub(crate) consumed_topic: OnceLock<ConsumedTopic>,
     /// Keeps the node running while any guard exists.
     _node: KeepAlive,
     /// Makes shutdown wait for this run.

@@ -1,0 +1,111 @@
+//! A consumer's position: the cursor in the checkpoint, and the one that follows it (U26).
+
+use std::sync::{Arc, Weak};
+
+use coordinator_core::__private::excerpt;
+use coordinator_core::{Cursor, Keyspace, Start};
+use tracing::warn;
+
+use crate::errors::SaveError;
+use crate::shards::guard::OwnedShard;
+use crate::shards::keyspace::ShardLease;
+use crate::shards::poison::FailedEvent;
+
+/// How a cursor is written. Each language keeps the form that its own `load` returns as a cursor, so
+/// that a hand-written loop can take over from a consumer.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Format {
+    Text,
+    JsonString,
+}
+
+impl Format {
+    fn write(self, cursor: &Cursor) -> String {
+        match self {
+            Self::Text => cursor.to_string(),
+            Self::JsonString => format!("\"{cursor}\""),
+        }
+    }
+}
+
+/// Dropping this while a message is being handled counts as a failure of that message. It doesn't
+/// borrow the shard, so that an application can drop the shard before its consumer.
+#[derive(Debug)]
+pub(super) struct Position {
+    lease: Weak<ShardLease>,
+    format: Format,
+    /// The checkpoint, exactly as stored.
+    stored: Option<String>,
+    current: Current,
+}
+
+/// The state of the item that the consumer last returned.
+#[derive(Debug)]
+enum Current {
+    /// It has been saved, or has no cursor.
+    Done,
+    Handling(Cursor),
+    /// It has been handled, but the store hasn't confirmed the save.
+    Saving(Cursor),
+}
+
+impl Position {
+    pub(super) async fn load(shard: &OwnedShard, format: Format) -> Result<Self, SaveError> {
+        let stored = shard.load().await?;
+        Ok(Self { lease: Arc::downgrade(&shard.lease), format, stored, current: Current::Done })
+    }
+
+    /// Interprets the checkpoint in either [`Format`].
+    pub(super) fn start(&self, keyspace: &Keyspace) -> Start {
+        match self.stored.as_deref() {
+            None => Start::Oldest,
+            // A hand-written loop in Python or Node saves this for a message that has no cursor.
+            Some("null") => {
+                warn!(%keyspace, "the checkpoint is null instead of a cursor, so the position is unknown; \
+                    replaying every stored message, including those that were already handled");
+                Start::Oldest
+            }
+            Some(text) => {
+                let unquoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+                Start::After(Cursor::new(unquoted.unwrap_or(text)))
+            }
+        }
+    }
+
+    /// Records that the work has been given an item.
+    pub(super) fn delivered(&mut self, cursor: Option<Cursor>) {
+        self.current = cursor.map_or(Current::Done, Current::Handling);
+    }
+
+    /// Saves the cursor of the last item, which has been handled. Cancel safe.
+    pub(super) async fn save(&mut self, shard: &OwnedShard) -> Result<(), SaveError> {
+        let (Current::Handling(cursor) | Current::Saving(cursor)) = &self.current else {
+            return Ok(());
+        };
+        let text = self.format.write(cursor);
+        self.current = Current::Saving(cursor.clone());
+        shard.save(&text).await?;
+        self.stored = Some(text);
+        self.current = Current::Done;
+        Ok(())
+    }
+}
+
+impl Drop for Position {
+    fn drop(&mut self) {
+        if let Current::Handling(cursor) = &self.current
+            && let Some(lease) = self.lease.upgrade()
+            && lease.state.lease().is_ok()
+            && let Some(consumed) = lease.consumed_topic.get()
+        {
+            let topic = excerpt(consumed.topic.name());
+            let event = FailedEvent {
+                name: &format!("message {cursor} of topic `{topic}`"),
+                failures: consumed.failed(cursor),
+                position: self.stored.as_deref(),
+                skip_to: &self.format.write(cursor),
+            };
+            event.log_if_repeated(&lease);
+        }
+    }
+}
