@@ -2,6 +2,7 @@
 
 mod failing;
 mod fleet;
+mod late_reports;
 mod sources;
 mod stalls;
 

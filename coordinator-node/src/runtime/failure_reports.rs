@@ -146,17 +146,23 @@ impl FailureReports {
     }
 
     /// Applies `update` to its member's page. Returns `false` if another member changed the page
-    /// first.
+    /// first. Unless `must_write` is set, this skips a write that would change nothing.
     pub(crate) async fn replace(
         &self,
         store: &dyn CheckpointStore,
         group: &Group,
         update: &Update<'_>,
+        must_write: bool,
     ) -> Result<bool, CheckpointError> {
         let bucket = Routing::default().shard_of(update.instance.to_string().as_bytes(), BUCKETS);
         let old = self.0.get(&bucket).cloned().unwrap_or_default();
         let text = update.apply(parse(&old));
-        Pages::new(store, group, KEYSPACE).swap(bucket, &old, text).await
+        let pages = Pages::new(store, group, KEYSPACE);
+        if must_write {
+            pages.write(bucket, &old, text).await
+        } else {
+            pages.swap(bucket, &old, text).await
+        }
     }
 }
 

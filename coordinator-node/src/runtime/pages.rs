@@ -56,6 +56,17 @@ impl<'a> Pages<'a> {
         if text == old.text() {
             return Ok(true);
         }
+        self.write(id, old, text).await
+    }
+
+    /// Like [`Self::swap`], but always raises the revision. Once this returns `true`, an earlier
+    /// write with an unknown outcome can no longer land.
+    pub(crate) async fn write(
+        &self,
+        id: ShardId,
+        old: &Page,
+        text: String,
+    ) -> Result<bool, CheckpointError> {
         let new = StoredCheckpoint {
             fence: FencingToken::new(old.0.fence.get() + 1),
             position: Some(Position::new(text)),

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{
-    Backoff, CheckpointError, CheckpointStore, Clock as _, Instance, Keyspace, Moment, Work,
+    Backoff, CheckpointError, CheckpointStore, Clock as _, ErrorKind, Instance, Keyspace, Moment,
+    Work,
 };
 use tokio::sync::Notify;
 use tracing::debug;
@@ -85,6 +86,8 @@ struct State {
     failures: BTreeMap<Option<Work>, Failure>,
     peer_reports: Option<PeerReports>,
     is_publishing: bool,
+    /// Set while a write with an unknown outcome may still land.
+    is_write_in_doubt: bool,
 }
 
 /// The other members' reports for the keyspace.
@@ -322,7 +325,15 @@ impl FailingWork {
             live_members: &live_members,
             unix_millis: context.clock.wall_millis(),
         };
-        stored.replace(store, &context.group, &update).await
+        // A late write would bring back a failure that is over, and we stop reading once nothing is
+        // failing. Only a newer write rules that out. The flag stays set if this call times out.
+        let was_in_doubt = std::mem::replace(&mut self.state.lock().is_write_in_doubt, true);
+        let outcome = stored.replace(store, &context.group, &update, was_in_doubt).await;
+        self.state.lock().is_write_in_doubt = match &outcome {
+            Ok(is_written) => was_in_doubt && !is_written,
+            Err(error) => was_in_doubt || error.kind() == ErrorKind::Indeterminate,
+        };
+        outcome
     }
 
     /// Forgets old failures, and groups the rest by error.
