@@ -21,7 +21,8 @@ pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, crontab_versions};
 use crate::shards::failing::FailingWork;
 pub use crate::shards::failing::Problem;
 pub use crate::shards::{
-    consume_with_json_checkpoint, forward_shards, item_failed, item_finished, local_source,
+    consume_with_json_checkpoint, forward_shards, item_failed, item_finished, item_progress,
+    local_source,
 };
 
 /// Tells the node that its caller begins to stop work at 70% of the TTL.

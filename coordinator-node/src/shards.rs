@@ -17,6 +17,7 @@ mod list_check;
 mod manual;
 pub(crate) mod planner;
 mod poison;
+mod progress;
 mod router;
 mod run;
 mod sharding;
@@ -32,7 +33,7 @@ pub use guard::{DenseShard, OwnedShard};
 #[cfg(feature = "schedule")]
 pub(crate) use item_source::Fetch;
 pub use item_source::{ItemSource, local_source};
-pub use items::{ItemConfig, Items, OwnedItem, item_failed, item_finished};
+pub use items::{ItemConfig, Items, OwnedItem, item_failed, item_finished, item_progress};
 pub use manual::{Shards, forward_shards};
 pub use router::Router;
 pub use sharding::Sharding;

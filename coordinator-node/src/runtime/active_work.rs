@@ -21,7 +21,7 @@ pub struct FailingShard {
     pub shard: ShardId,
     /// The item's name, if the keyspace is an item set. `shard` is then its internal slot.
     pub item: Option<String>,
-    /// The number of consecutive failures.
+    /// The number of failures since the work last recovered or made progress.
     pub failures: u32,
     /// The last error, with its causes.
     pub error: String,

@@ -78,6 +78,7 @@ impl OwnedShard {
         let reader = Arc::new(ShardReader::new(table, config, guard, lease, group, self.count())?);
         let owner = Arc::downgrade(&self.lease);
         served.table_readers.insert(self.lease.id(), owner, reader.clone())?;
+        self.lease.mark_consumer();
         Ok(Batches { reader, view: self.view() })
     }
 }

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{
     Backoff, CheckpointError, CheckpointStore, Clock as _, ErrorKind, Instance, Keyspace, Moment,
-    Work,
+    Position, Work,
 };
 use tokio::sync::Notify;
 use tracing::debug;
@@ -90,6 +91,19 @@ struct State {
     is_write_in_doubt: bool,
 }
 
+impl State {
+    /// Returns whether a member with this many failures is healthy enough to take our work. If a shared
+    /// dependency is down, moving work would only pile it onto one member.
+    fn tolerates(&self, peer_failures: usize) -> bool {
+        let needed = peer_failures.saturating_mul(2);
+        // Counting work that has left would let us pass on all the rest too.
+        let owned = self.failures.values().filter(|failure| failure.is_owned());
+        // Compare the length first, so that a shared outage doesn't check every lease each time.
+        peer_failures <= 1
+            || (self.failures.len() >= needed && owned.take(needed).count() == needed)
+    }
+}
+
 /// The other members' reports for the keyspace.
 struct PeerReports {
     reports: Vec<FailureReport>,
@@ -105,12 +119,29 @@ struct Failure {
     restart_at: Moment,
     unix_millis: u64,
     error: String,
+    /// The checkpoint at the latest failure at which it could be read.
+    checkpoint: Option<PositionDigest>,
+}
+
+/// Stands for a checkpoint's position, which can be large.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct PositionDigest(u64);
+
+impl PositionDigest {
+    pub(crate) fn of(position: Option<&Position>) -> Self {
+        let mut hasher = DefaultHasher::new();
+        position.hash(&mut hasher);
+        Self(hasher.finish())
+    }
 }
 
 impl Failure {
+    fn is_owned(&self) -> bool {
+        self.lease.upgrade().is_some_and(|state| state.lease().is_ok())
+    }
+
     fn is_over(&self, now: Moment) -> bool {
-        let is_owned = self.lease.upgrade().is_some_and(|state| state.lease().is_ok());
-        let kept_for = if is_owned { RECOVERED_AFTER } else { REMEMBERED_FOR };
+        let kept_for = if self.is_owned() { RECOVERED_AFTER } else { REMEMBERED_FOR };
         now >= self.restart_at + kept_for
     }
 }
@@ -139,6 +170,23 @@ impl FailingWork {
         delay: Duration,
     ) {
         self.record(Some(work), Arc::downgrade(lease), error, delay);
+    }
+
+    /// Returns the work's checkpoint at its previous failure on this member, if that is known.
+    pub(crate) fn last_checkpoint(&self, work: Work) -> Option<PositionDigest> {
+        self.state.lock().failures.get(&Some(work))?.checkpoint
+    }
+
+    /// Adds the checkpoint to the failure that was just recorded. After progress, that failure counts
+    /// as the first.
+    pub(crate) fn set_checkpoint(&self, work: Work, checkpoint: PositionDigest, is_progress: bool) {
+        if let Some(failure) = self.state.lock().failures.get_mut(&Some(work)) {
+            failure.checkpoint = Some(checkpoint);
+            if is_progress {
+                failure.count = 1;
+                failure.since = self.context.now();
+            }
+        }
     }
 
     /// Publishes a problem with this member's item source.
@@ -220,22 +268,20 @@ impl FailingWork {
             }
         }
 
-        // If a shared dependency is down, moving work would only pile it onto one member.
-        let tolerated_failures = (state.failures.len() / 2).max(1);
-        let has_candidate = members.iter().any(|member| {
+        let candidates = members.iter().filter(|member| {
             let is_untried = member.instance != self.context.instance
                 && !tried_members.contains(&member.instance);
             let accepts_work =
                 member.profile.weight > 0 && member.profile.keyspaces.contains(&self.keyspace);
-            let is_healthy =
-                totals.get(&member.instance).is_none_or(|total| *total <= tolerated_failures);
-            is_untried && accepts_work && is_healthy
+            is_untried && accepts_work
         });
-        has_candidate
-            && tried_members.len() < MAX_MEMBERS_TRIED
+        let fewest_failures =
+            candidates.map(|member| totals.get(&member.instance).copied().unwrap_or(0)).min();
+        tried_members.len() < MAX_MEMBERS_TRIED
             && failure.count >= MIN_FAILURES
             && self.context.now() >= failure.since + MIN_FAILING_TIME
             && *read_at >= failure.since + REPORT_DELAY
+            && fewest_failures.is_some_and(|failures| state.tolerates(failures))
     }
 
     fn record(
@@ -254,10 +300,11 @@ impl FailingWork {
         let failure = Failure {
             lease,
             count: earlier.as_ref().map_or(0, |failure| failure.count).saturating_add(1),
-            since: earlier.map_or(now, |failure| failure.since),
+            since: earlier.as_ref().map_or(now, |failure| failure.since),
             restart_at: now + delay,
             unix_millis: self.context.clock.wall_millis(),
             error: summarize(error),
+            checkpoint: earlier.and_then(|failure| failure.checkpoint),
         };
         state.failures.insert(work, failure);
         if let Some(store) = self.context.backend.checkpoints.clone()

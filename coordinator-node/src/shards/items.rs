@@ -8,7 +8,7 @@ use std::sync::Arc;
 use coordinator_core::BoxError;
 
 pub use config::ItemConfig;
-pub use guard::{OwnedItem, item_failed, item_finished};
+pub use guard::{OwnedItem, item_failed, item_finished, item_progress};
 
 use super::item_source::ItemSource;
 use super::keyspace::ShardConfig;

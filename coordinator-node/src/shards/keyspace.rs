@@ -1,6 +1,7 @@
 //! The keyspaces this node serves. Each has a driver that runs this member's shards and starts a
 //! planner candidate.
 
+mod checkpoint_reads;
 mod config;
 mod consumed_topic;
 mod driver;

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span, debug, warn};
 
 use super::guard::Guard;
+use super::progress::Progress;
 use crate::errors::{AcquireError, RunError};
 use crate::node::inner::NodeInner;
 use crate::runtime::active_work::FailingShard;
@@ -137,6 +138,7 @@ where
         loop {
             let attempt = lease.state.child();
             let (guard, dropped) = G::of(lease.clone(), attempt.clone());
+            let started_at = context.now();
             let Err(source) = self.run_once(&lease, guard).await else {
                 if failures > 0 && lease.state.lease().is_ok() {
                     lease.served.failing.finished(lease.work());
@@ -153,7 +155,13 @@ where
                 debug!(%keyspace, %shard, %error, "work failed after losing its shard");
                 return;
             }
-            if context.now() >= recovered_at {
+            let failed_at = context.now();
+            let progress = if self.config.on_error == OnError::Stop {
+                Progress::default()
+            } else {
+                Progress::check(&lease, failed_at.since(started_at)).await
+            };
+            if progress.is_made() || failed_at >= recovered_at {
                 backoff = new_backoff();
                 failures = 0;
             }
@@ -163,8 +171,9 @@ where
                 return self.fail(&lease, source);
             }
 
-            let delay = backoff.next(&mut random);
-            lease.served.failing.failed(lease.work(), &lease.state, &error, delay);
+            // The check counts toward the backoff.
+            let delay = backoff.next(&mut random).saturating_sub(context.now().since(failed_at));
+            progress.record_failure(&lease, &error, delay);
             let failure = FailingShard {
                 keyspace: keyspace.into(),
                 shard,

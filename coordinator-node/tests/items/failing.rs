@@ -20,10 +20,15 @@ const POISON: &str = "item-00000";
 struct State {
     /// The member that each item last ran on without failing.
     healthy: BTreeMap<String, &'static str>,
+    /// The member that each item last ran on.
+    owners: BTreeMap<String, &'static str>,
     /// Every token that each item has had.
     tokens: BTreeMap<String, Vec<u64>>,
-    fails: Option<fn(&str, &str) -> bool>,
+    fails: Option<Box<Fails>>,
 }
+
+/// Whether an item fails, given its member and its name.
+type Fails = dyn Fn(&str, &str) -> bool + Send;
 
 struct Fleet {
     store: MemoryStore,
@@ -45,7 +50,8 @@ impl Fleet {
                         let tokens = state.tokens.entry(name.into()).or_default();
                         tokens.push(item.token()?.get());
                         tokens.dedup();
-                        if state.fails.is_some_and(|fails| fails(member, name)) {
+                        state.owners.insert(name.into(), member);
+                        if state.fails.as_ref().is_some_and(|fails| fails(member, name)) {
                             state.healthy.remove(name);
                             return Err(format!("{name}: redis://app:hunter2@db is down").into());
                         }
@@ -63,8 +69,13 @@ impl Fleet {
         Self { store, state, nodes }
     }
 
-    fn fail_where(&self, fails: fn(&str, &str) -> bool) {
-        self.state.lock().unwrap().fails = Some(fails);
+    fn fail_where(&self, fails: impl Fn(&str, &str) -> bool + Send + 'static) {
+        self.state.lock().unwrap().fails = Some(Box::new(fails));
+    }
+
+    fn owned_by(&self, member: &str) -> Vec<String> {
+        let state = self.state.lock().unwrap();
+        state.owners.iter().filter(|it| *it.1 == member).map(|it| it.0.clone()).collect()
     }
 
     fn healthy_on(&self, member: &str) -> usize {
@@ -118,6 +129,16 @@ async fn a_shared_outage_moves_nothing_and_is_published_until_the_work_recovers(
     fleet.fail_where(|_, _| false);
     pass(200.0).await;
     assert_eq!(fleet.reports().await, []);
+}
+
+/// N6.
+#[tokio::test(start_paused = true)]
+async fn a_member_keeps_its_work_once_the_others_have_over_half_as_many_failures() {
+    let fleet = Fleet::start(24).await;
+    let broken = [&fleet.owned_by("b")[..2], &fleet.owned_by("c")[..2]].concat();
+    fleet.fail_where(move |member, item| member == "a" || broken.iter().any(|it| it == item));
+    pass(120.0).await;
+    assert_eq!(fleet.owned_by("a").len(), 3);
 }
 
 /// N6. A member's keyspaces share one record, so their writes conflict.

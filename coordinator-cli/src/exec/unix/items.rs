@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use coordinator_core::Backoff;
-use coordinator_node::__private::{item_failed, item_finished, local_source};
+use coordinator_node::__private::{item_failed, item_finished, item_progress, local_source};
 use coordinator_node::{ItemConfig, ItemSource, OwnedItem};
 use futures_util::FutureExt as _;
 use tokio::sync::mpsc::{self, UnboundedReceiver};
@@ -165,10 +165,10 @@ async fn run_item(
         let started = Instant::now();
         let mut holding = Holding::of_item(&item);
         let end = supervise(&supervisor, &invocation, &mut holding, None, item.draining()).await;
-        if started.elapsed() >= RECOVERED_AFTER {
+        let ran_for = started.elapsed();
+        if ran_for >= RECOVERED_AFTER {
             backoff.reset();
         }
-        delay = backoff.next_without_jitter();
         let reason = match end {
             Ok(End::Exited(0)) => {
                 info!("the program for item `{name}` finished; it runs again if the item moves");
@@ -176,12 +176,20 @@ async fn run_item(
                 return Ok(());
             }
             // The loop ends unless the item is still ours.
-            Ok(End::Drained(_) | End::Lost) => continue,
+            Ok(End::Drained(_) | End::Lost) => {
+                delay = backoff.next_without_jitter();
+                continue;
+            }
             Ok(End::Exited(code)) => describe(code),
             Err(Aborted::NotStarted(error)) if error.is::<Failure>() => return Err(error),
             Err(aborted) => failure::message(&aborted.into()),
         };
-        if item_failed(&item, &reason, delay) {
+        let progress = item_progress(&item, ran_for).await;
+        if progress.is_made() {
+            backoff.reset();
+        }
+        delay = backoff.next_without_jitter();
+        if item_failed(&item, &reason, progress, delay) {
             warn!("the program for item `{name}` failed: {reason}; moving it to another member");
             _ = item.until_drain(pending::<()>()).await;
         } else {

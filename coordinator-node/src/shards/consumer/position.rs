@@ -51,6 +51,7 @@ enum Current {
 
 impl Position {
     pub(super) async fn load(shard: &OwnedShard, format: Format) -> Result<Self, SaveError> {
+        shard.lease.mark_consumer();
         let stored = shard.load().await?;
         Ok(Self { lease: Arc::downgrade(&shard.lease), format, stored, current: Current::Done })
     }

@@ -26,7 +26,8 @@ pub struct ItemConfig {
     pub reshard_interval: Duration,
     /// How long to reserve a statically named member's items after it leaves. Defaults to zero.
     pub grace_period: Duration,
-    /// The initial backoff before restarting failed work. Defaults to 100 ms.
+    /// The initial backoff before restarting failed work. Defaults to 100 ms. See
+    /// [`ShardConfig::restart_after`].
     pub restart_after: Duration,
     /// The maximum backoff between restarts. Defaults to 30 s.
     pub restart_at_most: Duration,

@@ -12,6 +12,7 @@ use crate::errors::SaveError;
 use crate::lease::{LeaseState, impl_lease_guard};
 use crate::shards::guard::{Guard, OwnedShard};
 use crate::shards::keyspace::ShardLease;
+use crate::shards::progress::Progress;
 
 /// A guard for an item this member owns. See [`Node::items`](crate::Node::items).
 ///
@@ -56,11 +57,16 @@ impl OwnedItem {
     }
 }
 
-/// Reports a failure of work that the caller restarts itself, after `delay`. Returns `true` if the
+/// Checks whether work that the caller restarts itself made progress before it failed.
+pub async fn item_progress(item: &OwnedItem, ran_for: Duration) -> Progress {
+    Progress::check(&item.0.lease, ran_for).await
+}
+
+/// Reports a failure of such work, which the caller restarts after `delay`. Returns `true` if the
 /// item is moving instead, in which case it is about to be drained or lost.
-pub fn item_failed(item: &OwnedItem, error: &str, delay: Duration) -> bool {
+pub fn item_failed(item: &OwnedItem, error: &str, progress: Progress, delay: Duration) -> bool {
     let lease = &item.0.lease;
-    lease.served.failing.failed(lease.work(), &lease.state, error, delay);
+    progress.record_failure(lease, error, delay);
     lease.move_if_failing()
 }
 

@@ -65,7 +65,9 @@ pub struct ShardConfig {
     /// How a dense keyspace switches to a new split. Ignored with a fixed shard count.
     pub handoff: Handoff,
     /// The initial backoff before restarting failed work. It doubles up to
-    /// [`Self::restart_at_most`]. Defaults to 100 ms.
+    /// [`Self::restart_at_most`], and starts over if the work has saved a new position since its
+    /// previous failure. For your own saves to count, the attempt must have run for a second. Defaults
+    /// to 100 ms.
     pub restart_after: Duration,
     /// The maximum backoff between restarts. Defaults to 30 s.
     pub restart_at_most: Duration,
@@ -189,6 +191,7 @@ impl ShardConfig {
         }
         let durations = [
             ("drain_timeout", self.drain_timeout),
+            ("restart_at_most", self.restart_at_most),
             ("restart_after", self.restart_after),
             ("stall_limit", self.stall_limit.unwrap_or(Duration::MAX)),
         ];

@@ -10,6 +10,7 @@ use coordinator_core::{AssignmentStore, Keyspace, Layout, Mismatch, ShardId, Sto
 use tokio::sync::Notify;
 
 use super::ShardConfig;
+use super::checkpoint_reads::CheckpointReads;
 use super::shard_lease::{GrantId, ShardLease};
 #[cfg(feature = "postgres")]
 use super::table_readers::TableReaders;
@@ -49,6 +50,7 @@ pub(crate) struct ServedKeyspace {
     pub(crate) store_id: StoreId,
     pub(crate) keyspace: Keyspace,
     pub(crate) failing: Arc<FailingWork>,
+    pub(crate) checkpoint_reads: CheckpointReads,
     #[cfg(feature = "postgres")]
     pub(crate) table_readers: Arc<TableReaders>,
     /// Set from the time a service starts validating until it is dropped.
@@ -105,6 +107,7 @@ impl ServedKeyspace {
         Self {
             store_id: store.store(),
             failing: FailingWork::new(&context, &membership, &keyspace),
+            checkpoint_reads: CheckpointReads::default(),
             #[cfg(feature = "postgres")]
             table_readers: TableReaders::new(&context, &keyspace),
             context,

@@ -1,7 +1,7 @@
 //! The lease on a granted shard.
 
 use std::num::NonZeroU16;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use coordinator_core::__private::item_checkpoint;
@@ -47,6 +47,8 @@ pub(crate) struct ShardLease {
     pub(crate) claimed: AtomicBool,
     /// The topic whose cursor a consumer keeps in the checkpoint.
     pub(crate) consumed_topic: OnceLock<ConsumedTopic>,
+    /// See [`Self::mark_consumer`].
+    has_consumer: AtomicBool,
     /// Keeps the node running while any guard exists.
     _node: KeepAlive,
     /// Makes shutdown wait for this run.
@@ -97,6 +99,7 @@ impl ShardLease {
             served: served.clone(),
             consumed_topic: OnceLock::new(),
             claimed: AtomicBool::new(false),
+            has_consumer: AtomicBool::new(false),
             _node: request.node.clone(),
             ticket: context.work.begin(WorkKind::Ownership, work_name, drain_timeout),
         })
@@ -108,6 +111,17 @@ impl ShardLease {
 
     pub(crate) fn work(&self) -> Work {
         self.item.as_deref().map_or(self.shard.into(), Work::from)
+    }
+
+    /// Declares that a built-in consumer saves the current attempt's position. It only saves what has
+    /// been handled, so a new position is progress however soon the attempt fails (N6).
+    pub(crate) fn mark_consumer(&self) {
+        self.has_consumer.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the attempt that has just ended had a built-in consumer.
+    pub(crate) fn take_consumer_mark(&self) -> bool {
+        self.has_consumer.swap(false, Ordering::Relaxed)
     }
 
     /// Passes failed work to another member if that is likely to help (N6), and returns whether it
