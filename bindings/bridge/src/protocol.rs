@@ -326,6 +326,7 @@ pub(crate) struct Shards {
     pub(crate) reshard_interval: Option<Seconds>,
     pub(crate) drain_timeout: Option<Seconds>,
     pub(crate) stall_limit: Option<Seconds>,
+    pub(crate) restart_at_most: Option<Seconds>,
     pub(crate) replace: Option<bool>,
 }
 
@@ -340,6 +341,7 @@ pub(crate) struct Items {
     pub(crate) reshard_interval: Option<Seconds>,
     pub(crate) drain_timeout: Option<Seconds>,
     pub(crate) stall_limit: Option<Seconds>,
+    pub(crate) restart_at_most: Option<Seconds>,
     pub(crate) replace: Option<bool>,
 }
 

@@ -198,13 +198,17 @@ impl Runner<'_> {
         let terms = self.terms(&options.name, options.drain_timeout, options.stall_limit);
         let config = ShardConfig::new(options.name, options.count.unwrap_or(DEFAULT_SHARDS))
             .drain_timeout(terms.drain_timeout);
-        let sharding = self.node.sharding(configure!(
+        let mut config = configure!(
             config,
             options,
             grace_period,
             reshard_interval,
-            stall_limit
-        ));
+            stall_limit,
+            restart_at_most
+        );
+        // The packages can't set the first delay, so it follows a lower limit.
+        config.restart_after = config.restart_after.min(config.restart_at_most);
+        let sharding = self.node.sharding(config);
         let worker = self.worker(terms);
         match kind {
             ShardKind::Fixed => sharding.run(move |shard| worker.run(Guard::Shard(shard))).await,
@@ -217,8 +221,16 @@ impl Runner<'_> {
     async fn items(self, options: Items) -> Result<(), RunError> {
         let terms = self.terms(&options.name, options.drain_timeout, options.stall_limit);
         let config = ItemConfig::new(options.name).drain_timeout(terms.drain_timeout);
-        let config =
-            configure!(config, options, refresh_every, grace_period, reshard_interval, stall_limit);
+        let mut config = configure!(
+            config,
+            options,
+            refresh_every,
+            grace_period,
+            reshard_interval,
+            stall_limit,
+            restart_at_most
+        );
+        config.restart_after = config.restart_after.min(config.restart_at_most);
         let callbacks = self.session.callbacks.clone();
         let id = self.entry.id;
         let ask = move || callbacks.ask::<Vec<String>>(id, "a list of strings");

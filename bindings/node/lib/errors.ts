@@ -95,7 +95,7 @@ export function fromAddon(cause: unknown): CoordinatorError {
 }
 
 const RUST_OPTION =
-  /\b(abandon_after|drain_(timeout|on_request)|grace_period|keep_(history|removed)|refresh_every|reshard_interval|retry_(delay|interrupted)|skip_after|stall_limit|time_zone|wait_for_store)\b/g
+  /\b(abandon_after|drain_(timeout|on_request)|grace_period|keep_(history|removed)|refresh_every|reshard_interval|restart_at_most|retry_(delay|interrupted)|skip_after|stall_limit|time_zone|wait_for_store)\b/g
 
 /** Replaces the Rust library's option names with this package's. */
 export function withOptionNames(message: string): string {

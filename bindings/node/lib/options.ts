@@ -192,6 +192,11 @@ export interface HandoffOptions extends ServiceOptions, StallOptions {
    * immediately. Defaults to 1 s.
    */
   reshardInterval?: number
+  /**
+   * The longest backoff before failed work restarts. The backoff starts over if the work has made
+   * progress since its previous failure. Defaults to 30 s.
+   */
+  restartAtMost?: number
   /** Overrides the node's drain timeout. */
   drainTimeout?: number
 }

@@ -132,6 +132,7 @@ export const SCHEDULES: Schema<Options.ScheduleSetOptions> = {
 export const HANDOFF: Schema<Options.HandoffOptions> = {
   gracePeriod: duration,
   reshardInterval: duration,
+  restartAtMost: duration,
   drainTimeout: duration,
   stallLimit: duration,
   replace: flag,

@@ -180,13 +180,14 @@ class ServiceMethods(
         reshard_interval: Duration | None = None,
         drain_timeout: Duration | None = None,
         stall_limit: Duration | None = None,
+        restart_at_most: Duration | None = None,
         concurrency: int | None = None,
         replace: bool = False,
     ) -> ServiceDecorator[ShardT, ResultT]:
         """Run the decorated function with each `Shard` that this node owns.
 
-        The function should run until its shard drains. After an exception, it restarts with
-        backoff.
+        The function should run until its shard drains. After an exception, it restarts with a
+        backoff, which starts over if the shard has made progress since its previous failure.
 
         Args:
             name: The keyspace's name within the group.
@@ -197,6 +198,7 @@ class ServiceMethods(
             drain_timeout: How long work may take to finish during a handoff or shutdown.
             stall_limit: Moves a shard whose work goes this long without using `progress`, `every`,
                 `load` or `save`. Off by default.
+            restart_at_most: The longest backoff before failed work restarts. Defaults to 30.
             concurrency: How many of the shards' threads may be active at once. A thread that waits
                 in `every` or `wait_for_drain` isn't active, and closes its Django connections.
                 Unlimited by default, and 8 in the Django app. It doesn't apply to asyncio.
@@ -212,6 +214,7 @@ class ServiceMethods(
             reshard_interval=reshard_interval,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
+            restart_at_most=restart_at_most,
             replace=replace,
         )
 
@@ -223,6 +226,7 @@ class ServiceMethods(
         reshard_interval: Duration | None = None,
         drain_timeout: Duration | None = None,
         stall_limit: Duration | None = None,
+        restart_at_most: Duration | None = None,
         replace: bool = False,
     ) -> ServiceDecorator[DenseT, ResultT]:
         """Run the decorated function on every member, as shard `index` of `count`.
@@ -238,6 +242,7 @@ class ServiceMethods(
             reshard_interval=reshard_interval,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
+            restart_at_most=restart_at_most,
             replace=replace,
         )
 
@@ -251,6 +256,7 @@ class ServiceMethods(
         reshard_interval: Duration | None = None,
         drain_timeout: Duration | None = None,
         stall_limit: Duration | None = None,
+        restart_at_most: Duration | None = None,
         concurrency: int | None = None,
         replace: bool = False,
     ) -> ServiceDecorator[ItemT, ResultT]:
@@ -271,6 +277,7 @@ class ServiceMethods(
             reshard_interval=reshard_interval,
             drain_timeout=drain_timeout,
             stall_limit=stall_limit,
+            restart_at_most=restart_at_most,
             replace=replace,
         )
 
