@@ -69,6 +69,8 @@ pub struct Election {
 struct Inner {
     config: ElectionConfig,
     key: Key,
+    /// The `key` label of its metrics.
+    label: String,
     history: Mutex<ElectionHistory>,
     /// Notified when this node gains or loses leadership.
     changed: Arc<Notify>,
@@ -93,9 +95,21 @@ struct ElectionHistory {
 
 impl Election {
     pub(crate) fn new(node: &Arc<NodeInner>, config: ElectionConfig) -> Self {
+        let name = config.name.clone();
+        Self::labeled(node, config, &name)
+    }
+
+    /// Creates an election whose metrics are combined with those of the others in `family`.
+    pub(crate) fn labeled(node: &Arc<NodeInner>, config: ElectionConfig, family: &str) -> Self {
+        let label = format!("election/{}", excerpt(family));
         let key = Key::scoped(&node.context.group, "election", &config.name);
-        let inner =
-            Inner { config, key, history: Mutex::default(), changed: Arc::new(Notify::new()) };
+        let inner = Inner {
+            config,
+            key,
+            label,
+            history: Mutex::default(),
+            changed: Arc::new(Notify::new()),
+        };
         Self { node: node.clone(), inner: Arc::new(inner) }
     }
 
@@ -340,7 +354,7 @@ impl Election {
                 role: Role::Work,
                 owner: None,
                 name: self.name(),
-                label: self.name(),
+                label: self.inner.label.clone(),
                 timing,
                 patience,
                 stall_limit: self.inner.config.stall_limit,

@@ -13,6 +13,7 @@ pub(crate) mod failures;
 pub(crate) mod fields;
 pub(crate) mod group_mark;
 pub(crate) mod history;
+pub(crate) mod leading_gauge;
 pub(crate) mod local_claims;
 pub(crate) mod logins;
 pub(crate) mod opened_store;

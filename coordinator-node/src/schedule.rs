@@ -285,7 +285,12 @@ impl Schedule {
         let drain_timeout = context.drain_timeout.saturating_add(self.settings.finish_timeout);
         let mut config = ElectionConfig::new(&name).drain_timeout(drain_timeout);
         config.survive_restarts = self.settings.survive_restarts;
-        let election = Election::new(&self.node, config);
+        // A set's rows come and go, and a recorder never drops a series, so they share one label.
+        let family = match self.name.split_once('/') {
+            Some((set, _)) if self.settings.in_set => format!("{}{set}", record::PREFIX),
+            _ => name.clone(),
+        };
+        let election = Election::labeled(&self.node, config, &family);
 
         let label = election.name();
         let terms = Box::pin(async move {

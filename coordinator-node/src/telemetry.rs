@@ -47,7 +47,7 @@ macro_rules! metrics {
 metrics! {
     TERMS = "coordinator_terms_total", Counter, ["key"], "Election terms and locks acquired.";
     TERMS_LOST = "coordinator_terms_lost_total", Counter, ["key", "cause"], "Leases released or lost.";
-    LEADING = "coordinator_leading", Gauge, ["key"], "1 while this node holds the lease.";
+    LEADING = "coordinator_leading", Gauge, ["key"], "1 while this node holds any lease with that label.";
     RENEWALS = "coordinator_renewals_total", Counter, ["key", "outcome"], "Lease renewals.";
     RENEW_SECONDS = "coordinator_renew_seconds", Histogram, ["key"], "Renewal latency.";
     ACQUIRE_SECONDS = "coordinator_acquire_seconds", Histogram, ["key"], "Time spent waiting to acquire a lease.";

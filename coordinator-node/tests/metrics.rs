@@ -197,3 +197,61 @@ async fn recorders_for_metrics_0_24_and_0_25_receive_the_same_values() {
     }
     assert_eq!(describe!(new, metrics_util_021), expected);
 }
+
+/// Returns the value of `coordinator_leading` for `key`. This resets every gauge to 0.
+fn leading(snapshotter: &Snapshotter, key: &str) -> Option<f64> {
+    snapshotter.snapshot().into_vec().into_iter().find_map(|(series, _, _, value)| {
+        let series = series.key();
+        let is_wanted =
+            series.name() == "coordinator_leading" && series.labels().any(|it| it.value() == key);
+        match value {
+            DebugValue::Gauge(value) if is_wanted => Some(value.0),
+            _ => None,
+        }
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn leading_is_1_while_any_lease_with_its_label_is_held() {
+    let recorder = DebuggingRecorder::new();
+    let _local = metrics::set_default_local_recorder(&recorder);
+    let node = node(&MemoryStore::new(), "a").await;
+    for (releases, expected) in [(2, 0.0), (1, 1.0)] {
+        let mut held = Vec::new();
+        for name in ["x", "y"] {
+            held.push(node.lock(name).acquire().await.unwrap());
+        }
+        for lock in held.drain(..releases) {
+            lock.release().await.unwrap();
+        }
+        assert_eq!(leading(&recorder.snapshotter(), "lock"), Some(expected));
+    }
+}
+
+#[cfg(feature = "schedule")]
+#[tokio::test(start_paused = true)]
+async fn the_number_of_series_does_not_depend_on_a_schedule_sets_rows() {
+    let recorder = DebuggingRecorder::new();
+    let snapshotter = recorder.snapshotter();
+    let _local = metrics::set_default_local_recorder(&recorder);
+    let node = node(&MemoryStore::new(), "a").await;
+    let (tenants, source) = tokio::sync::watch::channel(0..0);
+    let rows = async move || {
+        let tenants = source.borrow().clone();
+        let rows = tenants.map(|tenant| (format!("tenant-{tenant}"), "@every 20s"));
+        Ok::<_, coordinator_node::BoxError>(rows.collect::<Vec<_>>())
+    };
+    tokio::spawn(node.schedules("reports", rows).run(async |_| {
+        pass(5.0).await;
+        Ok(())
+    }));
+
+    let mut series = Vec::new();
+    for range in [0..2, 2..4, 4..40] {
+        tenants.send_replace(range);
+        pass(90.0).await;
+        series.push(snapshotter.snapshot().into_vec().len());
+    }
+    assert_eq!(series[1], series[2]);
+    assert!(leading(&snapshotter, "election/schedule/reports").is_some());
+}

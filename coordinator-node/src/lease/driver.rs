@@ -42,6 +42,7 @@ use crate::errors::AcquireError;
 use crate::runtime::active_work::WorkTicket;
 use crate::runtime::call_slot::CallSlot;
 use crate::runtime::context::Context;
+use crate::runtime::leading_gauge::Leading;
 use crate::runtime::local_claims::LocalClaim;
 use crate::runtime::logins::Request;
 use crate::runtime::watch;
@@ -141,6 +142,7 @@ struct Driver {
     // Set once the term has started.
     state: Option<Arc<LeaseState>>,
     record: Option<Box<TermRecord>>,
+    leading: Option<Leading>,
     work: Option<WorkTicket>,
     pending_release: Option<WorkTicket>,
     lost: bool,
@@ -208,6 +210,7 @@ impl Driver {
             finished: watch::Sender::new(None),
             state: None,
             record: None,
+            leading: None,
             work: None,
             pending_release: None,
             lost: false,

@@ -24,6 +24,7 @@ use crate::runtime::backend_call::catch_backend_panic;
 use crate::runtime::clock::{SystemClock, WatchedClock};
 use crate::runtime::failures::Failures;
 use crate::runtime::history::Recorder;
+use crate::runtime::leading_gauge::LeadingGauge;
 use crate::runtime::local_claims::LocalClaims;
 use crate::runtime::logins::Logins;
 use crate::runtime::portable::{Home, portable};
@@ -95,6 +96,7 @@ pub(crate) struct Context {
     /// Lease releases that the store hasn't confirmed yet. Shutdown waits up to 2 s for them.
     pub(crate) pending_releases: ActiveWork,
     pub(crate) claims: LocalClaims,
+    pub(crate) leading: LeadingGauge,
     pub(crate) failures: Arc<Failures>,
     pub(crate) recoveries: Arc<Recoveries>,
     pub(crate) logins: Logins,
@@ -158,6 +160,7 @@ impl Context {
             work: ActiveWork::default(),
             pending_releases: ActiveWork::default(),
             claims: LocalClaims::default(),
+            leading: LeadingGauge::default(),
             failures,
             recoveries: Arc::new(Recoveries::new(clock.clone())),
             quarantine: Arc::new(Quarantine::new(clock.clone())),

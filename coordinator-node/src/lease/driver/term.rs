@@ -47,7 +47,7 @@ impl Driver {
         }
         let labels = [("key", config.label.as_str())];
         telemetry::count(telemetry::TERMS, 1, &labels);
-        telemetry::gauge(telemetry::LEADING, 1.0, &labels);
+        self.leading = Some(context.leading.raise(&config.label));
         telemetry::observe(telemetry::ACQUIRE_SECONDS, waited.as_secs_f64(), &labels);
 
         let lease = Lease::new(key.clone(), member.clone(), token, self.locks.store());
@@ -129,7 +129,7 @@ impl Driver {
         let cause = cause.to_string();
         let labels = [("key", label.as_str()), ("cause", &cause)];
         telemetry::count(telemetry::TERMS_LOST, 1, &labels);
-        telemetry::gauge(telemetry::LEADING, 0.0, &[("key", label)]);
+        self.leading = None;
         self.config.changed.notify_waiters();
     }
 }
