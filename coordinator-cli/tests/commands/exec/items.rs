@@ -116,9 +116,9 @@ fn only_a_failed_program_is_restarted() {
 #[test]
 fn a_program_that_saves_a_new_checkpoint_restarts_without_a_longer_delay() {
     let lab = lab_with("a\n");
-    let script = r#"n=$(checkpoint load $item --default 0)
+    let script = r"n=$(checkpoint load $item --default 0)
         [ $n = 2 ] && exit 4
-        checkpoint save $item $((n + 1)); sleep 1; exit 3"#;
+        checkpoint save $item $((n + 1)); sleep 1; exit 3";
     let mut member = start(&lab, FILE, script);
     let delays = [3, 3, 4].map(|code| member.after(&format!("exit code {code}; restarting in ")));
     assert_eq!(delays, ["500ms", "500ms", "1s"]);
