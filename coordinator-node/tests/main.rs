@@ -29,6 +29,7 @@ mod history;
 mod idle_documents;
 mod items;
 mod late_join;
+mod late_swaps;
 mod leases_at_the_edge;
 mod leases_under_faults;
 mod lock;

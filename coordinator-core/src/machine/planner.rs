@@ -16,9 +16,10 @@
 //! ```
 //!
 //! `Fencing`, `Loading` and `Swapping` correspond to the `Lead`, `Load` and `Swap` requests, only
-//! one of which is in flight at a time. A change in store identity also forces a reload. Member
-//! snapshots are read concurrently with these requests, either after a hint or when a member may
-//! have expired. The planner needs a snapshot before it can plan in the `Ready` state.
+//! one of which is in flight at a time. A change in store identity also forces a reload, and so
+//! does a member that reports a newer epoch (S14). Member snapshots are read concurrently with these
+//! requests, either after a hint or when a member may have expired. The planner needs a snapshot
+//! before it can plan in the `Ready` state.
 //!
 //! Each swap advances a shard by at most one state transition:
 //!
@@ -400,7 +401,7 @@ impl Planner {
     }
 
     /// Returns the latest known document. If this planner is active, the result matches the stored
-    /// document.
+    /// document, except briefly after a swap that landed late.
     pub fn document(&self) -> Option<&Document> {
         self.last_document.as_ref()
     }
@@ -526,7 +527,7 @@ impl Planner {
             Ok(Swapped::Fenced { by }) => return Err(ResignCause::Superseded { by: *by }),
             // A member recovered in time or has no record, so our snapshot is stale.
             Ok(Swapped::NotEnded(_)) => term.reload_members(now, self.config.ttl),
-            // Reread the document to find out whether the swap succeeded.
+            // Reread the document to find out whether the swap succeeded. It may also land later (S14).
             Err(ErrorKind::Indeterminate) => term.reload_document(now, self.config.ttl),
             Err(error) => term.request_failed(now, *error, self.config.ttl)?,
         }

@@ -1,6 +1,6 @@
 //! The active planner's state: in-flight requests, cached reads and timers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,6 +79,8 @@ struct DocumentState {
     retry_at: Option<Moment>,
     /// The number of failures since the last successful swap.
     failures: u32,
+    /// The reported epochs above the cached one that have already caused a reload (S14).
+    checked_reports: BTreeSet<(MemberLife, Epoch)>,
 }
 
 /// Tracks requests to read the members.
@@ -395,6 +397,23 @@ impl PlannerTerm {
         self.document.in_flight.is_none() && self.document.retry_at.is_none_or(|at| now >= at)
     }
 
+    /// Returns whether a live member has started to report an epoch above `cached` (S14). Each report
+    /// counts only once, because after data loss no reload will find its epoch.
+    fn has_newer_report(
+        &mut self,
+        cached: Option<Epoch>,
+        snapshot: &Snapshot,
+        keyspace: &Keyspace,
+    ) -> bool {
+        let newer = snapshot.live().filter_map(|member| {
+            let seen = member.report.get(keyspace)?.seen;
+            let is_newer = seen > cached.unwrap_or_default();
+            is_newer.then(|| ((member.id.clone(), member.incarnation), seen))
+        });
+        let checked = std::mem::replace(&mut self.document.checked_reports, newer.collect());
+        !self.document.checked_reports.is_subset(&checked)
+    }
+
     /// Evicts members that have missed their ack deadline or have no record.
     fn evict(
         &mut self,
@@ -454,6 +473,10 @@ impl Planner {
         else {
             return Ok(());
         };
+        if term.has_newer_report(epoch, &reply.snapshot, &self.config.keyspace) {
+            term.document.cached = CachedDocument::Unread;
+            return Ok(());
+        }
 
         let stored = if epoch.is_some() { self.last_document.as_ref() } else { None };
         let mut next_deadline = NextDeadline(None);

@@ -71,6 +71,7 @@ struct Harness {
     members_at: u64,
     /// The stored document. Every swap must be a legal transition from it.
     stored: Option<Document>,
+    loads: u32,
 }
 
 impl Harness {
@@ -83,6 +84,7 @@ impl Harness {
             members: Vec::new(),
             members_at: 0,
             stored: None,
+            loads: 0,
         };
         harness.beat("memory");
         harness
@@ -125,6 +127,8 @@ impl Harness {
                     PlannerEvent::LeadAnswered { request, answer }
                 }
                 PlannerAction::Load { request } => {
+                    self.loads += 1;
+                    assert!(self.loads < 1_000, "the planner is reloading in a loop");
                     let answer = Ok(self.document());
                     PlannerEvent::LoadAnswered { request, answer }
                 }
@@ -949,4 +953,31 @@ fn a_planner_that_does_not_lead_does_nothing() {
     assert_eq!(planner.step(at(0), PlannerEvent::Tick), []);
     assert_eq!(planner.step(at(1), PlannerEvent::Changed), []);
     assert_eq!(planner.deadline(), None);
+}
+
+/// S14.
+#[test]
+fn a_report_of_a_lost_epoch_causes_one_reload() {
+    let (mut harness, _) = settled(config(2), vec![member("a", 1), member("b", 2)]);
+    assert_eq!(harness.change(vec![acked("a", 1, 100, &[]), acked("b", 2, 100, &[])]), []);
+    assert_eq!(harness.advance(60_000), []);
+    assert_eq!(harness.loads, 0);
+
+    // The store has lost epoch 200, which `a` has seen.
+    assert_eq!(harness.change(vec![acked("a", 1, 200, &[]), acked("b", 2, 100, &[])]), []);
+    assert_eq!(harness.advance(60_000), []);
+    assert_eq!(harness.loads, 1);
+
+    // That report doesn't hide a late swap that reuses its epoch.
+    assert_eq!(harness.change(vec![acked("a", 1, 200, &[]), acked("b", 2, 200, &[])]), []);
+    assert_eq!(harness.loads, 2);
+}
+
+/// S14, G7.
+#[test]
+fn a_report_of_a_lost_epoch_does_not_stop_the_eviction_of_a_lost_member() {
+    let (mut harness, _) = settled(config(2), vec![member("a", 1), member("b", 2)]);
+    let actions = harness.change(vec![acked("a", 1, 200, &[])]);
+    assert_eq!(actions, [PlannerAction::Evict { life: life("b", 2), cause: EvictCause::Missing }]);
+    assert_eq!(harness.loads, 1);
 }
