@@ -201,6 +201,11 @@ impl Chaos {
                 fleet.late_requests.begin(host);
                 true
             }
+            Class::LastSwap => {
+                fleet.late_requests.hold_swaps();
+                true
+            }
+            Class::LastWrites => true,
             Class::LateWrite => self.write_late(fleet, degree),
             Class::BusSplit
             | Class::StoreOutage

@@ -88,11 +88,15 @@ pub enum Class {
     LateWrite,
     /// Some of a member's writes time out, and reach the store at any later point of the fault phase.
     LateRequests,
+    /// Writes that timed out earlier reach the store after the fleet has recovered.
+    LastWrites,
+    /// The planner's swaps time out while a member joins and leaves, and then reach the store.
+    LastSwap,
 }
 
 impl Class {
     /// All classes.
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 40] = [
         Self::Crash,
         Self::RestartSameId,
         Self::RestartNewId,
@@ -131,6 +135,8 @@ impl Class {
         Self::Transfer,
         Self::LateWrite,
         Self::LateRequests,
+        Self::LastWrites,
+        Self::LastSwap,
     ];
 
     /// Returns the display name.
@@ -174,6 +180,8 @@ impl Class {
             Self::Transfer => "transfer",
             Self::LateWrite => "late write",
             Self::LateRequests => "late requests",
+            Self::LastWrites => "late writes as the last fault",
+            Self::LastSwap => "late swap as the last fault",
         }
     }
 
@@ -193,7 +201,14 @@ impl Class {
                 | Self::MassLeave
                 | Self::RollingRestart
                 | Self::LateWrite
+                | Self::LastWrites
+                | Self::LastSwap
         )
+    }
+
+    /// Returns whether the fault only occurs as a run's [last fault](last_fault).
+    pub fn is_last(self) -> bool {
+        matches!(self, Self::LastWrites | Self::LastSwap)
     }
 
     /// Returns whether the fault breaks a working connection.
@@ -315,6 +330,31 @@ pub fn schedule(
         fault.number = number;
     }
     faults
+}
+
+/// Generates a fault that follows the others, once the fleet has had time to recover from them.
+///
+/// A late write can leave a process with a stale copy of the store's state. Almost any later fault
+/// makes the process read again, and so hides the bug. `number` is the count of earlier faults, which
+/// end by `after`. Most runs that have any get no last fault, and measure their recovery instead.
+pub fn last_fault(
+    seed: u64,
+    timing: &Timing,
+    number: usize,
+    after: Duration,
+    classes: &[(Class, u32)],
+) -> Option<Fault> {
+    let mut random = StdRng::seed_from_u64(seed ^ 0x1a57_fa17);
+    if classes.is_empty() || (number > 0 && random.random_bool(0.75)) {
+        return None;
+    }
+    let class = pick(&mut random, classes);
+    let lasting = match class {
+        Class::LastSwap => timing.request + timing.ttl.mul_f64(random.random_range(0.0..0.5)),
+        _ => Duration::ZERO,
+    };
+    let at = after + timing.max_ttl + timing.ttl;
+    Some(Fault { number, at, lasting, class, host: 0, degree: random.random_range(0.0..1.0) })
 }
 
 /// Generates an outage that the fleet must survive (T6). It starts within one TTL of `after`.

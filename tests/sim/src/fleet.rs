@@ -196,7 +196,8 @@ impl Fleet {
         let fixed = host.fixed.take().unwrap_or(host.plan.fixed);
         let stop = Arc::new(Notify::new());
         let backend = self.store.connect(host.name.as_str());
-        let backend = self.world.backend(at, self.late_requests.wrap(at, backend));
+        let backend =
+            self.world.backend(at, self.late_requests.wrap(at, backend, self.observer.clone()));
         let link = self.store.link(host.name.as_str());
         let timing = self.world.timing();
         let mut builder = Node::builder(host.plan.group.clone())

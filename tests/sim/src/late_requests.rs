@@ -26,6 +26,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::bounds::Timing;
+use super::observation::Observation;
+use super::observer::Observer;
 
 tokio::task_local! {
     static DELIVERING: ();
@@ -56,6 +58,10 @@ struct State {
     claims: Vec<Weak<(Instance, ClaimId)>>,
     targets_until: Option<Instant>,
     unconfirmed_since: BTreeMap<(Instance, ClaimId), Instant>,
+    keeps_some_for_last: bool,
+    holds_swaps: bool,
+    /// The writes that arrive as the run's last fault, in order.
+    last: Vec<Held>,
 }
 
 struct Held {
@@ -77,15 +83,23 @@ impl LateRequests {
                 claims: Vec::new(),
                 targets_until: None,
                 unconfirmed_since: BTreeMap::new(),
+                keeps_some_for_last: false,
+                holds_swaps: false,
+                last: Vec::new(),
             }),
             has_new: Notify::new(),
         })
     }
 
     /// Puts the proxy between a member and the store.
-    pub(crate) fn wrap(self: &Arc<Self>, host: usize, backend: Backend) -> Backend {
+    pub(crate) fn wrap(
+        self: &Arc<Self>,
+        host: usize,
+        backend: Backend,
+        observer: Observer,
+    ) -> Backend {
         let proxy = self.clone();
-        intercept_with(backend, Arc::new(Client { proxy, host }))
+        intercept_with(backend, Arc::new(Client { proxy, host, observer }))
     }
 
     /// Starts holding back some of a member's writes.
@@ -102,6 +116,25 @@ impl LateRequests {
     /// line up so that one grant expires unconfirmed, and the late acquire creates the next (T1).
     pub(crate) fn target_campaigns_until(&self, end: Instant) {
         self.lock().targets_until = Some(end);
+    }
+
+    /// Keeps some of the writes that are held back from now on for [`Self::deliver_last`].
+    pub(crate) fn keep_some_for_last(&self) {
+        self.lock().keeps_some_for_last = true;
+    }
+
+    /// Holds back every member's swaps until [`Self::deliver_last`].
+    pub(crate) fn hold_swaps(&self) {
+        self.lock().holds_swaps = true;
+    }
+
+    /// Delivers the writes that were kept for the run's last fault.
+    pub(crate) async fn deliver_last(&self) {
+        self.lock().holds_swaps = false;
+        let last = std::mem::take(&mut self.lock().last);
+        for held in last {
+            DELIVERING.scope((), held.write).await;
+        }
     }
 
     /// Delivers each write at a random time before `end`. Runs until it is dropped.
@@ -182,7 +215,10 @@ impl LateRequests {
     }
 
     fn holds_back(&self, host: usize, kind: &'static str) -> bool {
-        let State { random, risks, .. } = &mut *self.lock();
+        let State { random, risks, holds_swaps, .. } = &mut *self.lock();
+        if *holds_swaps && kind == "swap" {
+            return true;
+        }
         let Some(risks) = risks.get_mut(&host) else {
             return false;
         };
@@ -193,9 +229,16 @@ impl LateRequests {
 
     /// Keeps a write for later, and waits until its sender times out or sees its connection reset.
     async fn hold(&self, held: Held) {
-        self.lock().new.push(held);
-        self.has_new.notify_one();
-        let is_reset = self.lock().random.random_bool(0.3);
+        let is_reset = {
+            let state = &mut *self.lock();
+            if state.holds_swaps || (state.keeps_some_for_last && state.random.random_bool(0.3)) {
+                state.last.push(held);
+            } else {
+                state.new.push(held);
+                self.has_new.notify_one();
+            }
+            state.random.random_bool(0.3)
+        };
         sleep(self.timeout / if is_reset { 100 } else { 1 }).await;
     }
 
@@ -208,15 +251,17 @@ impl LateRequests {
 struct Client {
     proxy: Arc<LateRequests>,
     host: usize,
+    observer: Observer,
 }
 
-/// Each entry has an [`Interceptor`] method, the store's call on owned copies of its arguments, and
-/// its claim if it is an acquire. Brackets name the method that copies a borrowed `Option`.
+/// Each entry has an [`Interceptor`] method, the store's call on owned copies of its arguments, its
+/// claim if it is an acquire, and anything to observe when it is sent. Brackets name the method that
+/// copies a borrowed `Option`.
 macro_rules! hold_back {
     ($(
         $part:ident: $store:ident fails with $error:ident {$(
             $method:ident($($arg:ident: $type:ty $([$copy:ident])?),*) -> $response:ty
-                = $call:ident($($owned:expr),*) $(, acquires $claim:expr)?;
+                = $call:ident($($owned:expr),*) $(, acquires $claim:expr)? $(=> $observation:expr)?;
         )*}
     )*) => {
         #[async_trait]
@@ -230,6 +275,7 @@ macro_rules! hold_back {
             }
         $($(
             async fn $method(&self, store: &dyn $store, $($arg: $type),*) -> Result<$response, $error> {
+                $(self.observer.observe($observation);)?
                 let (proxy, kind) = (&self.proxy, stringify!($method));
                 let direct = proxy.store.$part.as_ref();
                 let Some(direct) = direct.filter(|_| proxy.holds_back(self.host, kind)).cloned() else {
@@ -252,7 +298,7 @@ hold_back! {
         renew_with_identity(claim: &Claim, token: FencingToken) -> (Renewal, Option<MemoryId>)
             = renew_with_identity(&claim, token);
         release(claim: &Claim, token: FencingToken, next: Option<&MemberId> [cloned]) -> Release
-            = release(&claim, token, next.as_ref());
+            = release(&claim, token, next.as_ref()) => Observation::Releases(claim.key.clone(), token);
         vacate(keys: &[Key]) -> Vec<bool> = vacate(&keys);
     }
     members: MembershipStore fails with MembershipError {

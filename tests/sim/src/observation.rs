@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinator_memory::Event;
 use coordinator_node::core::{
-    Document, Group, Keyspace, LostCause, Member, MemberId, MemberLife, Snapshot,
+    Document, FencingToken, Group, Key, Keyspace, LostCause, Member, MemberId, MemberLife, Snapshot,
 };
 use coordinator_node::{Change, Controls, Work};
 
@@ -99,6 +99,8 @@ pub enum Observation {
     Receives(Process, Process, u64),
     /// A gap was reported to a subscriber, with the origin if it is known.
     Misses(Process, Option<MemberId>),
+    /// A holder sends a release, which may never reach the store.
+    Releases(Key, FencingToken),
     /// An event in the store.
     Store(Event),
     /// The store recorded a new incarnation (`true`), or extended one.
@@ -191,7 +193,14 @@ pub struct Swap {
 impl Observation {
     /// Returns whether the event appears in the trace. Frequent, uninformative events do not.
     pub fn is_reported(&self) -> bool {
-        !matches!(self, Self::Sample | Self::Tasks(_) | Self::Waits(_) | Self::Recorded(..))
+        !matches!(
+            self,
+            Self::Sample
+                | Self::Tasks(_)
+                | Self::Waits(_)
+                | Self::Recorded(..)
+                | Self::Releases(..)
+        )
     }
 
     /// Formats the event as a trace line, without its time.
@@ -273,6 +282,7 @@ impl fmt::Display for Line<'_> {
             }
             Observation::Misses(process, None) => write!(f, "{process} receives a gap"),
             Observation::Store(event) => write_event(f, event),
+            Observation::Releases(key, token) => write!(f, "{key} #{token} is being released"),
             Observation::Recorded(_, member, _) => write!(f, "store: {member:?}"),
             Observation::Swapped(swap) => write_swap(f, swap),
             Observation::WallSet(millis) => write!(f, "store: wall clock stepped by {millis} ms"),

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::bounds::{SAMPLE_INTERVAL, Timing};
 use super::chaos::Chaos;
-use super::faults::{Class, Fault, schedule, short_outage};
+use super::faults::{Class, Fault, last_fault, schedule, short_outage};
 use super::fleet::Fleet;
 use super::invariants::{self, Invariant};
 use super::observation::Observation;
@@ -67,11 +67,15 @@ impl Plan {
 
     fn schedule_of(&self, world: &dyn World) -> Vec<Fault> {
         let (timing, hosts) = (world.timing(), world.hosts().len());
-        let classes = self.classes_of(world);
-        if classes.is_empty() {
-            return Vec::new();
-        }
-        let mut faults = schedule(self.seed, &timing, hosts, fault_phase(self.seed), &classes);
+        let (last, classes): (Vec<_>, Vec<_>) =
+            self.classes_of(world).into_iter().partition(|(class, _)| class.is_last());
+        let phase = fault_phase(self.seed);
+        let mut faults = if classes.is_empty() {
+            Vec::new()
+        } else {
+            schedule(self.seed, &timing, hosts, phase, &classes)
+        };
+        faults.extend(last_fault(self.seed, &timing, faults.len(), phase, &last));
         if let Some((min, max)) = self.lasting {
             for fault in &mut faults {
                 fault.lasting = fault.lasting.clamp(min, max);
@@ -88,6 +92,9 @@ impl Plan {
     fn classes_of(&self, world: &dyn World) -> Vec<(Class, u32)> {
         const WEIGHT: u32 = 3;
         let mut classes = world.faults();
+        if classes.iter().any(|(class, _)| *class == Class::LateRequests) {
+            classes.push((Class::LastWrites, 1));
+        }
         let Some(only) = &self.classes else {
             return classes;
         };
@@ -161,6 +168,7 @@ struct Stage {
     chaos: Chaos,
     began: Instant,
     faults: std::vec::IntoIter<Fault>,
+    last_fault: Option<Fault>,
     fault_phase: Duration,
     samples: u32,
 }
@@ -182,7 +190,8 @@ impl Stage {
             .history(0)
             .observer(move |observed| store_observer.observe_store(observed))
             .build();
-        let faults = plan.schedule_of(&*world);
+        let mut faults = plan.schedule_of(&*world);
+        let last_fault = faults.pop_if(|fault| fault.class.is_last());
         let fleet = Fleet::new(plan.seed, world.clone(), store, observer);
         let chaos = Chaos::new(timing.clone(), world.latency(), &fleet);
         Self {
@@ -193,6 +202,7 @@ impl Stage {
             chaos,
             began: Instant::now(),
             faults: faults.into_iter(),
+            last_fault,
             fault_phase: fault_phase(plan.seed),
             samples: 0,
         }
@@ -204,10 +214,14 @@ impl Stage {
         if self.plan.kind() == Kind::Leases {
             late_requests.target_campaigns_until(end);
         }
+        if self.last_fault.is_some_and(|fault| fault.class == Class::LastWrites) {
+            late_requests.keep_some_for_last();
+        }
         let deliveries = tokio::spawn(late_requests.deliver_until(end));
         self.inject_faults().await;
         deliveries.abort();
         self.chaos.heal(&mut self.fleet);
+        self.inject_last_fault().await;
         self.fleet.observer.observe(Observation::Heals);
         // The effects of the last data loss can take up to one TTL to appear.
         self.settle(self.timing.ttl + STEADY).await;
@@ -245,6 +259,28 @@ impl Stage {
             // Let newly started processes run before the next fault.
             sleep_until(self.began + due.max(now + Duration::from_millis(1))).await;
         }
+    }
+
+    /// Lets the fleet recover, and then delivers the writes that were kept for last.
+    async fn inject_last_fault(&mut self) {
+        let Some(fault) = self.last_fault else {
+            return;
+        };
+        self.pass_until(fault.at).await;
+        self.chaos.begin(&mut self.fleet, fault);
+        if fault.class == Class::LastSwap {
+            // The join causes a swap, which the planner no longer wants after the leave.
+            let reserves = self.fleet.reserves();
+            let visit = self.timing.reshard.mul_f64(1.0 + fault.degree);
+            for (wanted, duration) in [(true, visit), (false, fault.lasting)] {
+                for host in &reserves {
+                    self.fleet.want(*host, wanted);
+                }
+                self.pass(duration).await;
+            }
+        }
+        self.fleet.late_requests.deliver_last().await;
+        self.chaos.heal(&mut self.fleet);
     }
 
     /// Runs the supervisor and takes one sample.

@@ -34,8 +34,8 @@ struct Term {
     loaded: Option<Duration>,
     /// The store's time when the term was established.
     established: Option<Duration>,
-    /// Whether the leader has been asked to shut down.
-    is_draining: bool,
+    /// Whether the leader has been asked to shut down, or has sent its release.
+    is_ending: bool,
 }
 
 /// How long an undisturbed leader needs to read the store's clock after loading the record.
@@ -49,7 +49,13 @@ impl DueRunKept {
             Observation::Runs(_, due, _) => self.started = self.started.max(*due),
             Observation::Asked(process) => {
                 if let Some(term) = self.term.as_mut().filter(|it| it.leader == *process) {
-                    term.is_draining = true;
+                    term.is_ending = true;
+                }
+            }
+            // After data loss, the release may find no lease, and a late renewal then restores it.
+            Observation::Releases(key, token) if key.as_str() == KEY => {
+                if let Some(term) = self.term.as_mut().filter(|it| it.token == token.get()) {
+                    term.is_ending = true;
                 }
             }
             Observation::Store(event) => self.track_term(state, event),
@@ -80,7 +86,7 @@ impl DueRunKept {
                     renewed: state.now,
                     loaded: None,
                     established: None,
-                    is_draining: false,
+                    is_ending: false,
                 });
             }
             (Event::Renewed { key, token, .. }, Some(term))
@@ -112,7 +118,7 @@ impl DueRunKept {
         let calm = state.awake_since(term.leader, self.disturbed[term.leader.host]);
         // A leader that has lost its lease no longer renews it.
         let is_renewed = state.since(term.renewed) < state.timing.ttl / 2;
-        if term.is_draining || calm < recovery.total() || !is_renewed {
+        if term.is_ending || calm < recovery.total() || !is_renewed {
             return Ok(());
         }
         if term.loaded.is_some_and(|at| state.since(at) >= READ_TIME) {
@@ -261,6 +267,18 @@ mod tests {
         stage.at(50).ok(renewed());
         stage.bad(Observation::Sample);
         stage.ok(Observation::Runs(m(0), due(30), 1));
+        stage.ok(Observation::Sample);
+    }
+
+    #[test]
+    fn a_late_renewal_does_not_continue_a_term_that_its_leader_has_released() {
+        let mut stage = stage();
+        hold(&mut stage);
+        stage.ok(Observation::Releases(KEY.into(), FencingToken::new(2)));
+        stage.at(50).ok(renewed());
+        stage.bad(Observation::Sample);
+        stage.ok(Observation::Releases(KEY.into(), TOKEN));
+        stage.ok(renewed());
         stage.ok(Observation::Sample);
     }
 

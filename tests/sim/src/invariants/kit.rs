@@ -194,7 +194,7 @@ pub(crate) fn document(epoch: u64, owners: &[Option<(u16, u64)>]) -> Document {
 }
 
 /// Returns a member as the store reports it.
-fn member(host: usize, is_live: bool) -> Member {
+pub(crate) fn member(host: usize, is_live: bool) -> Member {
     let id = MemberId::new(format!("m{host}"));
     let ttl = Duration::from_secs(10);
     let mut member = Member::new(id, Incarnation::new(1), Instance::from_bytes([1; 16]), ttl);

@@ -1,4 +1,6 @@
-use coordinator_node::core::{Evidence, Member, MemberLife, MemberState, Snapshot};
+use std::collections::BTreeMap;
+
+use coordinator_node::core::{Evidence, Group, Member, MemberLife, MemberState, Report, Snapshot};
 
 use super::{Invariant, Verdict};
 use crate::observation::{Observation, Swap};
@@ -9,9 +11,33 @@ use crate::state::WorldState;
 ///
 /// Covers S2, S4, S11; H9. Checked at every swap, against the store's current members. A planner
 /// works from an earlier snapshot, so the check also treats incarnations that have since ended as
-/// live, and uses the last known state of deleted records.
+/// live, uses the last known state of deleted records, and counts acks that a failover has lost.
 #[derive(Debug, Default)]
-pub struct LegalStep;
+pub struct LegalStep {
+    /// The number and report of the newest heartbeat that the store ever had from each incarnation.
+    reports: BTreeMap<(Group, MemberLife), (u64, Report)>,
+}
+
+impl LegalStep {
+    fn record(&mut self, group: &Group, member: &Member) {
+        let key = (group.clone(), (member.id.clone(), member.incarnation));
+        let newest = self.reports.entry(key).or_default();
+        if member.beat > newest.0 {
+            *newest = (member.beat, member.report.clone());
+        }
+    }
+
+    /// Returns a member as the planner may have read it.
+    fn as_read(&self, group: &Group, member: &Member) -> Member {
+        let mut member = member.clone();
+        member.state = MemberState::Live { expires_in: member.ttl, evicted: false };
+        let key = (group.clone(), (member.id.clone(), member.incarnation));
+        if let Some((_, report)) = self.reports.get(&key).filter(|(beat, _)| *beat > member.beat) {
+            member.report.clone_from(report);
+        }
+        member
+    }
+}
 
 impl Invariant for LegalStep {
     fn name(&self) -> &'static str {
@@ -19,6 +45,9 @@ impl Invariant for LegalStep {
     }
 
     fn observe(&mut self, _: &WorldState, observation: &Observation) -> Verdict {
+        if let Observation::Recorded(group, member, _) = observation {
+            self.record(group, member);
+        }
         let Observation::Swapped(swap) = observation else {
             return Ok(());
         };
@@ -26,10 +55,10 @@ impl Invariant for LegalStep {
             return Ok(());
         };
         let ended = ended(swap);
-        let known = swap.members.members.iter().map(alive);
+        let known = swap.members.members.iter().chain(&swap.erased);
         let snapshot = Snapshot {
             versions: swap.members.versions,
-            members: known.chain(swap.erased.iter().map(alive)).collect(),
+            members: known.map(|member| self.as_read(&swap.group, member)).collect(),
         };
         let evidence = Evidence { keyspace: &swap.keyspace, snapshot: &snapshot, ended: &ended };
         let followed = swap.next.follows(previous, &evidence);
@@ -51,12 +80,6 @@ fn ended(swap: &Swap) -> Vec<MemberLife> {
     gone.chain(swap.ended.iter().cloned()).collect()
 }
 
-fn alive(member: &Member) -> Member {
-    let mut member = member.clone();
-    member.state = MemberState::Live { expires_in: member.ttl, evicted: false };
-    member
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -64,10 +87,11 @@ mod tests {
 
     use coordinator_memory::MemoryStore;
     use coordinator_node::core::{
-        Document, FencingToken, Instance, Join, Joined, Swap as Request, Swapped,
+        Document, Epoch, FencingToken, Instance, Join, Joined, KeyspaceReport, Slot,
+        Swap as Request, Swapped,
     };
 
-    use super::super::kit::{Stage, document, swapped};
+    use super::super::kit::{Stage, document, member, swapped};
     use super::*;
     use crate::bounds::Timing;
     use crate::observer::Observer;
@@ -75,10 +99,27 @@ mod tests {
 
     #[test]
     fn reassigning_a_shard_without_revoking_it_is_a_violation() {
-        let mut stage = Stage::new(LegalStep);
+        let mut stage = Stage::new(LegalStep::default());
         let before = document(5, &[Some((0, 5))]);
         stage.ok(swapped(Some(before.clone()), before.clone(), &[0, 1]));
         stage.bad(swapped(Some(before), document(6, &[Some((1, 6))]), &[0, 1]));
+    }
+
+    #[test]
+    fn an_ack_still_counts_after_a_failover_has_lost_it() {
+        let mut stage = Stage::new(LegalStep::default());
+        let since = Epoch::new(5);
+        let mut revoking = document(5, &[None]);
+        revoking.slots[0] = Slot::Revoking { member: 0, token: Epoch::new(4), since, next: None };
+        let grant = || swapped(Some(revoking.clone()), document(6, &[Some((1, 6))]), &[0, 1]);
+        stage.bad(grant());
+
+        let mut owner = member(0, true);
+        owner.beat += 1;
+        let ack = KeyspaceReport { seen: since, draining: BTreeSet::new() };
+        owner.report.insert("orders".into(), ack);
+        stage.ok(Observation::Recorded("g".into(), owner.into(), false));
+        stage.ok(grant());
     }
 
     /// G7: a record is deleted after the planner reads the members, so the planner grants a shard
@@ -86,7 +127,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_grant_to_a_member_deleted_before_its_first_heartbeat_is_allowed() {
         let state = WorldState::new(Timing::default(), 1, BTreeSet::new());
-        let observer = Observer::new(state, vec![Box::new(LegalStep)], Keep::Nothing);
+        let observer = Observer::new(state, vec![Box::new(LegalStep::default())], Keep::Nothing);
         let store_observer = observer.clone();
         let store = MemoryStore::builder()
             .observer(move |observed| store_observer.observe_store(observed))

@@ -248,7 +248,7 @@ impl World for Shards {
     }
 
     fn faults(&self) -> Vec<(Class, u32)> {
-        let mut faults = [&ANY[..], &WORK].concat();
+        let mut faults = [&ANY[..], &WORK, &[(Class::LastSwap, 2)]].concat();
         if !self.dense {
             faults.extend(RECORDS);
         }

@@ -122,4 +122,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT"],
         edits: &[expression(SHARD_RUNNER, "epoch < self.seen", "false")],
     },
+    Mutant {
+        name: "late-swap-unnoticed",
+        world: "dense",
+        rules: &["S14"],
+        description: "The planner keeps its cached assignment after a swap that timed out has landed.",
+        caught_by: &["ALL-OWNED"],
+        edits: &[expression(TERM, "seen > cached.unwrap_or_default()", "false")],
+    },
 ];
