@@ -1,3 +1,4 @@
 //! Shard scenarios (H).
 
+mod late_swaps;
 mod lost_plans;
