@@ -83,6 +83,23 @@ tests:
           - exp_labels: {group: shop, keyspace: orders, severity: critical}
             exp_annotations: {summary: "orders has unowned shards"}
 
+  - name: shards move during a deploy, and later drain without being granted again
+    interval: 1m
+    input_series:
+      - series: coordinator_group_shards{group="shop",keyspace="orders",state="moving"}
+        values: '0 4 2 4 0x6 2x10'
+      - series: coordinator_group_shards{group="shop",keyspace="orders",state="unowned"}
+        values: '0x21'
+    alert_rule_test:
+      - {alertname: CoordinatorShardsStuckMoving, eval_time: 3m, exp_alerts: []}
+      - {alertname: CoordinatorShardsStuckMoving, eval_time: 12m, exp_alerts: []}
+      - {alertname: CoordinatorShardsUnowned, eval_time: 20m, exp_alerts: []}
+      - alertname: CoordinatorShardsStuckMoving
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {group: shop, keyspace: orders, severity: critical}
+            exp_annotations: {summary: "orders has shards that stay moving; see `coordinator status`"}
+
   - name: an item keeps failing
     interval: 1m
     input_series:

@@ -33,6 +33,15 @@ groups:
         annotations:
           summary: "{{ $labels.keyspace }} has unowned shards"
 
+      # A move normally ends within the drain timeout plus two TTLs. Raise `for` if yours take longer,
+      # or if a long deploy keeps some shards moving at every scrape.
+      - alert: CoordinatorShardsStuckMoving
+        expr: max by (group, keyspace) (coordinator_group_shards{state="moving"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.keyspace }} has shards that stay moving; see `coordinator status`"
+
       # Work counts as failing for two minutes after a single error.
       - alert: CoordinatorWorkFailing
         expr: max by (group, keyspace) (coordinator_group_shards_failing) > 0
