@@ -10,7 +10,7 @@ use crate::state::{HeldName, Phase, WorldState};
 /// Once faults have stopped, no shard stays idle for longer than a fixed bound, provided that at
 /// least one member is alive.
 ///
-/// Covers S2 to S7, S9, S11, S12, G4, G7; H4, H5, H12. Checked at every sample after the last
+/// Covers S2 to S7, S9, S11, S12, S14, G4, G7; H4, H5, H12. Checked at every sample after the last
 /// fault: no shard and no dense keyspace has been without a trusted, running owner for longer than
 /// [`Timing::owned_within`](crate::bounds::Timing::owned_within).
 #[derive(Debug, Default)]
