@@ -149,6 +149,11 @@ mod tests {
     }
 
     #[test]
+    fn a_break_of_an_item_that_0_1_6_added_is_reported() {
+        assert_break_is_reported(["cd0929e0", "c8108338"], "OwnedShard", "consume");
+    }
+
+    #[test]
     fn an_ambiguous_impl_must_be_accepted_for_the_newest_release_only() {
         let releases = tempfile::tempdir().unwrap();
         let releases = releases.path();
