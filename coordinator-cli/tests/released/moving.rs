@@ -28,6 +28,8 @@ const IMPORTS: &[&str] = &[
     "import truncated.jsonl --backend sqlite:renamed.db",
     "import shop.jsonl --backend sqlite:no-such-folder/fleet.db",
     "import shop.jsonl",
+    "import shop.jsonl --dry-run",
+    "import truncated.jsonl --dry-run",
     "import shop.jsonl --backend sqlite:renamed.db --group other",
     "import shop.jsonl --backend sqlite:renamed.db --group other --rename",
     "import shop.jsonl --backend sqlite:restored.db --replace",
@@ -53,6 +55,7 @@ const BEFORE_THE_MOVE: &[&str] = &[
 const AFTER_THE_MOVE: &[&str] = &[
     "doctor",
     "status",
+    "move sqlite:new.db --replace --force --dry-run",
     "export shop.jsonl",
     "export outdated.jsonl",
     "import shop.jsonl --replace",
@@ -111,6 +114,7 @@ pub(crate) async fn import_and_move(fleet: Fleet) -> Facts {
     for _ in 0..2 {
         transcript.json("move", "sqlite:new.db").await;
     }
+    transcript.json("move --dry-run", "sqlite:new.db").await;
     let mut command = fleet.command("move");
     command.env("COORDINATOR_TARGET_URL", "sqlite:new.db");
     let output = with_timeout("move", command.output()).await.unwrap();
@@ -128,6 +132,9 @@ async fn import(fleet: &Fleet, transcript: &mut Transcript<'_>) {
     // The second call finds nothing left to do.
     for _ in 0..2 {
         transcript.json("import", "shop.jsonl --backend sqlite:restored.db").await;
+    }
+    for arguments in ["shop.jsonl --backend sqlite:restored.db", "shop.jsonl --replace"] {
+        transcript.json("import --dry-run", arguments).await;
     }
     transcript.run(IMPORTS).await;
 

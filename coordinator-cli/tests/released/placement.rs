@@ -161,6 +161,8 @@ pub(crate) async fn checkpoints(fleet: &Fleet) -> Facts {
             "resize idle --count 0 --from 1",
             "resize no-such-keyspace --count 3 --from 1",
             "resize idle --count 3 --keep-positions",
+            "resize idle --count 4 --inherit-positions",
+            "resize idle --count 6 --inherit-positions",
             "resize idle --count 4 --from -1",
             "checkpoint reset idle/0",
         ])
