@@ -16,7 +16,7 @@ use crate::recording::{Manifest, Recording, memory_store};
 use crate::scenarios::fails;
 
 /// The releases that can export.
-const RELEASES: [&str; 2] = ["ce084ac7", "cd0929e0"];
+const RELEASES: [&str; 3] = ["ce084ac7", "cd0929e0", "c8108338"];
 const STORES: [&str; 5] = ["kubernetes", "mysql", "postgres", "redis", "sqlite"];
 
 #[tokio::test(start_paused = true)]

@@ -40,6 +40,14 @@ macro_rules! recording {
 }
 
 #[cfg(feature = "kubernetes")]
+recording!(kubernetes_c8108338, "c8108338", super::kubernetes::Kubernetes);
+#[cfg(feature = "mysql")]
+recording!(mysql_c8108338, "c8108338", super::mysql::MySql);
+recording!(postgres_c8108338, "c8108338", super::postgres::Postgres);
+recording!(redis_c8108338, "c8108338", super::redis::Redis);
+recording!(sqlite_c8108338, "c8108338", super::sqlite::Sqlite);
+
+#[cfg(feature = "kubernetes")]
 recording!(kubernetes_cd0929e0, "cd0929e0", super::kubernetes::Kubernetes);
 #[cfg(feature = "mysql")]
 recording!(mysql_cd0929e0, "cd0929e0", super::mysql::MySql);

@@ -1,6 +1,11 @@
 //! Checks that this build can open the data written by each release. `tests/data/README.md`
 //! explains how to add a recording.
 //!
+//! # 0.1.6 (`c8108338`)
+//!
+//! All five stores hold the data listed for 0.1.5, and Postgres has schema version 7. The positions
+//! of topic and table consumers are ordinary checkpoints, and have no recording of their own.
+//!
 //! # 0.1.5 (`cd0929e0`)
 //!
 //! All five stores hold the data listed for 0.1.4, and also these groups:

@@ -15,7 +15,7 @@ use crate::recording::{Recording, Server, Store};
 use crate::scenarios::{a_damaged_copy_is_misread, fails};
 
 /// The releases that support MySQL.
-const RELEASES: [&str; 4] = ["39d64bfd", "0ddda720", "ce084ac7", "cd0929e0"];
+const RELEASES: [&str; 5] = ["39d64bfd", "0ddda720", "ce084ac7", "cd0929e0", "c8108338"];
 
 /// Reads the uptime between two readings of the clock.
 const UPTIME: &str =
