@@ -8,8 +8,8 @@ use crate::packages::write;
 use crate::process::{self, cargo};
 use crate::released::sources;
 
-/// Versions 0.1.5 back to 0.1.2. Shared locks, wakeups or polling work differently in each.
-const RELEASES: [&str; 4] = ["cd0929e0", "ce084ac7", "0ddda720", "39d64bfd"];
+/// Versions 0.1.6 back to 0.1.2. Shared locks, wakeups or polling work differently in each.
+const RELEASES: [&str; 5] = ["c8108338", "cd0929e0", "ce084ac7", "0ddda720", "39d64bfd"];
 const CLIENT: &str = "src/bin/lease-client.rs";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {

@@ -107,7 +107,7 @@ Usage: cargo xtask <command> [arguments]
                          Run node processes under random faults, then check for overlapping holders,
                          lost messages and leaks. Defaults to 30 minutes on Postgres
                            --beside PROGRAM  Run half of the nodes on another version
-  beside [REVISION]      Build a past release's command (default: 0.1.2 to 0.1.5), and check that its
+  beside [REVISION]      Build a past release's command (default: 0.1.2 to 0.1.6), and check that its
                          semaphores and read-write locks exclude this version's on every store, and
                          that each version wakes the other's waiters and observers
   sim [ARGS]             Simulate fleets under faults, checking invariants at every step. Defaults to
