@@ -63,6 +63,11 @@ const BREAKS_SINCE_0_1_5 = {
   'renamed method': [/\bwaitForRows\b/g, 'nextRows', /Lease\.waitForRows: was removed/],
   'renamed option': [/\bkeepRemoved\b/g, 'keepFor', /ScheduleSetOptions\.keepRemoved: was removed/],
 }
+/** These only affect what 0.1.6 added. */
+const BREAKS_SINCE_0_1_6 = {
+  'renamed method': [/\bconsume\(/g, 'read(', /Shard\.consume: was removed/],
+  'renamed option': [/\bidleTimeout\?/g, 'idle?', /BatchOptions\.idleTimeout: was removed/],
+}
 /** Only the call forms depend on this: the type of `load()` without a type argument. */
 const CHANGED_DEFAULT_TYPE = [/ load<T = unknown>/g, ' load<T = string>']
 
@@ -109,11 +114,18 @@ test('planted breaks are reported, and compatible changes are accepted', SLOW, a
   const all = [...recordings(), join(releases, 'next/node')]
 
   // Checking the breaks one at a time would be slow.
-  const breaks = [BREAKS, BREAKS_SINCE_0_1_3, BREAKS_SINCE_0_1_4, BREAKS_SINCE_0_1_5]
+  const breaks = [
+    BREAKS,
+    BREAKS_SINCE_0_1_3,
+    BREAKS_SINCE_0_1_4,
+    BREAKS_SINCE_0_1_5,
+    BREAKS_SINCE_0_1_6,
+  ]
   const broken = editedPackage(t, [...breaks.flatMap(Object.values), CHANGED_DEFAULT_TYPE])
   const report = (await check(broken, all)).join('\n')
   for (const release of all.map(releaseOf)) {
-    const tables = breaks.slice(0, { '39d64bfd': 1, '0ddda720': 2, ce084ac7: 3 }[release])
+    const count = { '39d64bfd': 1, '0ddda720': 2, ce084ac7: 3, cd0929e0: 4 }[release]
+    const tables = breaks.slice(0, count)
     for (const [name, [, , expected]] of tables.flatMap(Object.entries)) {
       const line = new RegExp(`^${release}: ${expected.source}`, 'm')
       assert.match(report, line, `${name} wasn't reported for ${release}:\n${report}`)

@@ -55,6 +55,10 @@ BREAKS_SINCE_0_1_5 = {
     "removed method": (r"def wait_for_rows\(", "def _wait(", r"Shard\.wait_for_rows: was removed"),
     "renamed option": (r"\bkeep_removed\b", "keep_for", r"Node\.schedules: .*keep_removed"),
 }
+# These only affect what 0.1.6 added.
+BREAKS_SINCE_0_1_6 = {
+    "removed method": (r"def consume\(self", "def _consume(self", r"Shard\.consume: was removed"),
+}
 # Only the call forms depend on this.
 INVARIANT_LOCK = (r", covariant=True", "")
 
@@ -118,7 +122,13 @@ def check_edited(tool, next_release, tmp_path_factory):
 @pytest.fixture(scope="module")
 def report(check_edited):
     """The report on a package with all the breaks. Checking them one at a time would be slow."""
-    tables = [BREAKS, BREAKS_SINCE_0_1_3, BREAKS_SINCE_0_1_4, BREAKS_SINCE_0_1_5]
+    tables = [
+        BREAKS,
+        BREAKS_SINCE_0_1_3,
+        BREAKS_SINCE_0_1_4,
+        BREAKS_SINCE_0_1_5,
+        BREAKS_SINCE_0_1_6,
+    ]
     breaks = [edit for table in tables for edit in table.values()]
     result = check_edited([*(edit[:2] for edit in breaks), INVARIANT_LOCK])
     assert result.returncode == 1
@@ -156,6 +166,7 @@ def test_a_planted_break_is_reported(report, next_release, name):
             ("39d64bfd", "0ddda720", BREAKS_SINCE_0_1_3),
             ("0ddda720", "ce084ac7", BREAKS_SINCE_0_1_4),
             ("ce084ac7", "cd0929e0", BREAKS_SINCE_0_1_5),
+            ("cd0929e0", "c8108338", BREAKS_SINCE_0_1_6),
         ]
         for name, (_, _, expected) in breaks.items()
     ],

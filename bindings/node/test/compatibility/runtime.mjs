@@ -1,7 +1,7 @@
 // Checks that a recorded API exists at run time, and not just in the declarations.
 import { writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 
 import { PACKAGE } from './recordings.mjs'
@@ -21,7 +21,9 @@ export async function loadPackage(project) {
   writeFileSync(loader, 'export default specifier => import(specifier)\n')
   const require = createRequire(loader)
   const { default: load } = await import(pathToFileURL(loader).href)
-  const values = await samples({ ...require(PACKAGE), ...require(`${PACKAGE}/nestjs`) })
+  const values = await samples({ ...require(PACKAGE), ...require(`${PACKAGE}/nestjs`) }, file =>
+    require(join(dirname(require.resolve(PACKAGE)), file)),
+  )
 
   /** @type {(api: Api, specifiers: string[]) => Promise<Problem[]>} */
   return async (api, specifiers) => {

@@ -10,7 +10,10 @@ const DEADLINE = 45_000
 // The node would warn that the work returns immediately.
 const OPTIONS = { group: 'samples', logger: { error: console.error, warn() {} } }
 
-/** @type {Record<string, (node: Package.Node, api: typeof Package & typeof Nest) => unknown>} */
+/** @typedef {(file: string) => any} Internal Loads a module that the package doesn't export. */
+/** @typedef {typeof Package & typeof Nest} Exports */
+
+/** @type {Record<string, (node: Package.Node, api: Exports, internal: Internal) => unknown>} */
 const SAMPLES = {
   Node: node => node,
   Health: node => node.health(),
@@ -27,6 +30,8 @@ const SAMPLES = {
   Shard: node => new Promise(resolve => node.shards('shard', { count: 1 }, resolve)),
   DenseShard: node => new Promise(resolve => node.denseShards('dense', resolve)),
   Item: node => new Promise(resolve => node.items('item', ['a'], resolve)),
+  // Only Postgres yields batches.
+  Batch: (_node, _api, internal) => new (internal('batches.js').Batch)(),
   CoordinatorModule: (_, api) => new api.CoordinatorModule(),
   ConfiguredModule: (_, api) => api.CoordinatorModule.forRoot({ url: 'memory:', group: 'nest' }),
   Stream: node => node.subscribe('stream'),
@@ -62,15 +67,16 @@ const SAMPLES = {
 /**
  * Returns the outcome of getting each sample, by the name of its type.
  *
- * @param {typeof Package & typeof Nest} api The exports of both entry points.
+ * @param {Exports} api The exports of both entry points.
+ * @param {Internal} internal
  */
-export async function samples(api) {
+export async function samples(api, internal) {
   // A failure must not hide the other checks' reports, which usually explain it.
   const connecting = (async () => api.connect(`memory:${randomUUID()}`, OPTIONS))()
   const deadline = sleep(DEADLINE, 0, { ref: false }).then(() => Promise.reject('timed out'))
   const results = await Promise.allSettled(
     Object.values(SAMPLES).map(get =>
-      Promise.race([connecting.then(node => get(node, api)), deadline]),
+      Promise.race([connecting.then(node => get(node, api, internal)), deadline]),
     ),
   )
   await Promise.allSettled([connecting.then(node => node.close())])
