@@ -4,6 +4,7 @@ mod config;
 pub(crate) mod handover;
 mod leadership;
 mod observer;
+mod second_leader;
 mod transfer;
 pub(crate) mod vote;
 
@@ -380,6 +381,9 @@ impl Election {
                 held.handle.clone(),
                 self.inner.config.priority,
             );
+            if matches!(self.inner.config.by_vote, Some(Quorum::Fixed(_) | Quorum::Urgent)) {
+                second_leader::watch(context, self.name(), held.state.clone());
+            }
             let mut history = self.inner.history.lock();
             history.floor = history.floor.max(Some(token));
             history.last_term = self.inner.config.stall_limit.map(|_| held.state.clone());

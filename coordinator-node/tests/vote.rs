@@ -1,9 +1,12 @@
 //! Tests vote-based elections, with and without a store.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::support::logs::Logs;
 use crate::support::{lead, node, pass, within};
+use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{
     AcquireError, Backend, Election, ElectionConfig, Leadership, LostCause, Node, Quorum,
@@ -293,6 +296,133 @@ async fn a_candidate_reports_the_fixed_voters_that_are_missing() {
     let expected = "only 1 of 3 members is voting, and a leader needs 2 votes \
         (no answer from `b`, `c`); start the missing voters";
     assert!(error.contains(expected), "{error}");
+}
+
+const SECOND_LEADER: &str = "there may be two leaders";
+
+/// Returns an election that `a` wins without a lease.
+fn leaseless(node: &Node) -> Election {
+    node.election(ElectionConfig::new("e").by_vote(Quorum::fixed(["a"])))
+}
+
+/// Starts node `a`, and counts its reads of a lease's holder.
+async fn counting_reads(store: &MemoryStore, action: fn() -> Action) -> (Node, Arc<AtomicUsize>) {
+    let reads = Arc::new(AtomicUsize::new(0));
+    let counter = reads.clone();
+    let backend = intercept(store.connect("a"), move |call| match call {
+        Call::Holder(_) => {
+            counter.fetch_add(1, Ordering::Relaxed);
+            action()
+        }
+        _ => Action::Forward,
+    });
+    let node = Node::builder("test").member("a").backend(backend).start().await;
+    (node.expect("node should start"), reads)
+}
+
+/// V13.
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_a_lease_reports_the_holder_of_its_elections_lease() {
+    for quorum in [Quorum::fixed(["a", "b"]), Quorum::Urgent] {
+        let logs = Logs::capture();
+        let reports = || logs.count(&["ERROR", SECOND_LEADER, "election/e", "holder=b"]);
+        let store = MemoryStore::new();
+        let [a, b] = [node(&store, "a").await, node(&store, "b").await];
+        let config = ElectionConfig::new("e").by_vote(quorum);
+        let _voter = b.election(config.clone()).observe();
+        let _unrelated = lead(&b.election("other")).await;
+        let second_leader = lead(&b.election("e")).await;
+
+        let leadership = within(60.0, a.election(config).campaign()).await.expect("should lead");
+        pass(1.0).await;
+        assert_eq!(reports(), 1);
+        pass(60.0).await;
+        assert_eq!(reports(), 3);
+
+        second_leader.resign().await.expect("resignation should succeed");
+        pass(60.0).await;
+        assert_eq!(logs.count(&[SECOND_LEADER]), 3);
+
+        // The holder can also appear during the term.
+        let _second_leader = lead(&b.election("e")).await;
+        pass(30.0).await;
+        assert_eq!(reports(), 4);
+        assert!(leadership.token().is_ok());
+        assert_eq!(failures(&a), "");
+    }
+}
+
+/// V13.
+#[tokio::test(start_paused = true)]
+async fn a_voter_only_reads_the_lease_while_it_leads() {
+    let store = MemoryStore::new();
+    let (node, reads) = counting_reads(&store, || Action::Forward).await;
+    let leadership = lead(&leaseless(&node)).await;
+    pass(61.0).await;
+    assert_eq!(reads.load(Ordering::Relaxed), 3);
+
+    leadership.resign().await.expect("resignation should succeed");
+    pass(120.0).await;
+    assert_eq!(reads.load(Ordering::Relaxed), 3);
+}
+
+/// V13.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_holds_the_lease_does_not_read_or_report_it() {
+    for config in [ElectionConfig::new("e").by_vote(Quorum::Live), ElectionConfig::new("e")] {
+        let logs = Logs::capture();
+        let store = MemoryStore::new();
+        let (node, reads) = counting_reads(&store, || Action::Forward).await;
+        let leadership = lead(&node.election(config)).await;
+        pass(120.0).await;
+        assert!(leadership.token().is_ok());
+        assert_eq!(reads.load(Ordering::Relaxed), 0);
+        assert_eq!(logs.count(&[]), 0);
+    }
+}
+
+/// V13.
+#[tokio::test(start_paused = true)]
+async fn a_read_of_the_lease_that_hangs_or_fails_affects_neither_the_term_nor_health() {
+    let actions: [fn() -> Action; 5] = [
+        || Action::Forward,
+        || Action::Hang,
+        || Action::unavailable("away"),
+        || Action::rejected("no privilege"),
+        || Action::quarantined(Duration::from_secs(30)),
+    ];
+    let mut outcomes = Vec::new();
+    for action in actions {
+        let logs = Logs::capture();
+        let store = MemoryStore::new();
+        let (node, reads) = counting_reads(&store, action).await;
+        let began = Instant::now();
+        let leadership = lead(&leaseless(&node)).await;
+        let elected_after = began.elapsed();
+        pass(121.0).await;
+        assert_eq!(reads.load(Ordering::Relaxed), 5);
+        assert_eq!(logs.count(&[]), 0);
+        let health = format!("{:?}", node.health());
+
+        let began = Instant::now();
+        leadership.resign().await.expect("the term should have lasted");
+        node.shutdown().await.expect("shutdown should succeed");
+        outcomes.push((elected_after, health, began.elapsed()));
+    }
+    assert!(outcomes.iter().all(|outcome| *outcome == outcomes[0]), "{outcomes:#?}");
+}
+
+/// V13.
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_a_store_reports_nothing() {
+    let logs = Logs::capture();
+    let store = MemoryStore::new();
+    let node = bus_only(&store, "a").await;
+    let leadership = lead(&leaseless(&node)).await;
+    pass(120.0).await;
+    assert!(leadership.token().is_ok());
+    assert_eq!(failures(&node), "");
+    assert_eq!(logs.count(&[]), 0);
 }
 
 /// E13, H17: shutdown is bounded even if the bus is disconnected.

@@ -275,6 +275,7 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("C7", "only Postgres has tables; its tests cover a rollback and each reset"),
     ("C8", "only Postgres has tables; its tests commit, roll back and freeze a handler"),
     ("V12", "it only affects an error's text, which the node's vote tests check"),
+    ("V13", "it only affects the log, which the node's vote tests check"),
     ("U24", "the simulation runs without a message log"),
     ("U13", "only Postgres shares one poll; its tests count an idle process's statements"),
     ("U26", "the simulation runs without a message log; the node's consumer tests cover the rule"),
