@@ -3,6 +3,7 @@
 mod bus;
 mod checkpoint;
 mod controls;
+mod failing_leaders;
 mod failures;
 mod fleet;
 mod history;

@@ -14,8 +14,7 @@ use crate::node::operator::Operator;
 pub use crate::node::shown_url::shown_url;
 pub use crate::runtime::context::EarlyStop;
 use crate::runtime::failure_reports::FailureReports;
-pub use crate::runtime::failure_reports::{FailureReport, INVALID_ROWS, redacted};
-use crate::runtime::failures::Listed;
+pub use crate::runtime::failure_reports::{CRONTAB_PROBLEM, FailureReport, Subject, redacted};
 #[cfg(feature = "schedule")]
 pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, crontab_versions};
 use crate::shards::failing::FailingWork;
@@ -39,7 +38,7 @@ pub fn hold_leases(mut builder: NodeBuilder) -> NodeBuilder {
 }
 
 /// Like [`Election::run`], for a caller that runs the election again after its work fails. The log
-/// doesn't say that the work has stopped for good.
+/// doesn't say that the work has stopped for good, and the failure is published (N6).
 pub fn run_restartable<F, Fut>(
     election: &Election,
     work: F,
@@ -48,7 +47,7 @@ where
     F: FnMut(Leadership) -> Fut,
     Fut: Future<Output = WorkResult>,
 {
-    election.run_listed(Listed::Briefly, work)
+    election.run_restartable(work)
 }
 
 /// Generates a member name for [`with_generated_name`].
@@ -119,9 +118,6 @@ pub async fn report_exit(node: &Node, keyspace: &str, shards: &[u16], error: &st
     let failing = FailingWork::new(&node.inner.context, &node.inner.membership, &keyspace.into());
     Box::pin(failing.report_exit(shards, error)).await;
 }
-
-/// The prefix of [`FailureReport::keyspace`] for a problem with a member's crontab.
-pub const CRONTAB_PROBLEM: &str = "coordinator:crontab-";
 
 /// Returns a handle for reporting a problem with one stage of applying the crontab.
 pub fn crontab_problem(node: &Node, stage: &str) -> Problem {

@@ -18,7 +18,10 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::__private::excerpt;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::trust::LeaseTiming;
-use coordinator_core::{BoxError, FencingToken, Key, LockBackend, Lost, LostCause, Moment};
+use coordinator_core::{
+    BoxError, FencingToken, Key, LockBackend, Lost, LostCause, Moment, with_causes,
+};
+use futures_util::TryFutureExt as _;
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -33,6 +36,7 @@ use crate::runtime::active_work::WorkKind;
 use crate::runtime::failures::Listed;
 use crate::runtime::portable::timeout;
 use crate::runtime::spans;
+use crate::shards::failing::FailingWork;
 use crate::work_error::{WorkError, boxed, unwrapped, wrapped};
 
 /// A handle to a leader election. Cheap to clone.
@@ -152,6 +156,36 @@ impl Election {
         Fut: Future<Output = WorkResult>,
     {
         self.run_listed(Listed::UntilRestart, work)
+    }
+
+    /// Like [`Self::run`], for a caller that campaigns again after a failure. The election then always
+    /// has a leader and looks healthy, so the failure is published (N6).
+    pub(crate) fn run_restartable<F, Fut>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<(), RunError>> + use<F, Fut>
+    where
+        F: FnMut(Leadership) -> Fut,
+        Fut: Future<Output = WorkResult>,
+    {
+        let election = self.clone();
+        self.run_listed(Listed::Briefly, work).inspect_err(move |error| {
+            if let RunError::Work { source, .. } = error {
+                election.publish_failure(&with_causes(&**source));
+            }
+        })
+    }
+
+    fn publish_failure(&self, error: &str) {
+        let node = &self.node;
+        let name = &self.inner.config.name;
+        let failing = node
+            .failing_leaders
+            .lock()
+            .entry(name.clone())
+            .or_insert_with(|| FailingWork::of_leader(&node.context, &node.membership, name))
+            .clone();
+        failing.leader_failed(error);
     }
 
     pub(crate) fn run_listed<F, Fut>(

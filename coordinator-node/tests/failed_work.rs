@@ -1,8 +1,12 @@
 //! Failures are logged and listed in the health report, even if the failed task is never joined.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
+use coordinator_node::__private::{failure_reports, run_restartable};
 use coordinator_node::{ElectionConfig, Node, OnError, ShardConfig, WorkResult};
 
 use crate::support::logs::Logs;
@@ -122,4 +126,50 @@ async fn many_failed_locks_are_bounded_and_do_not_hide_an_election() {
     pass(121.0).await;
     let failures = a.health().failures;
     assert!(matches!(&failures[..], [only] if only.name == "election/e"));
+}
+
+/// N6.
+#[tokio::test(start_paused = true)]
+async fn a_restarted_leaders_failures_are_published_until_it_is_healthy() {
+    let store = MemoryStore::new();
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counter = requests.clone();
+    let backend = intercept(store.connect("a"), move |call| {
+        if matches!(call, Call::List(it) | Call::Replace(it) if it.as_str() == "coordinator:failures")
+        {
+            counter.fetch_add(1, Ordering::Relaxed);
+        }
+        Action::Forward
+    });
+    let node = Node::builder("test").member("a").backend(backend).start().await.unwrap();
+    let operator = Node::builder("test").backend(store.connect("operator")).operator();
+    let operator = operator.await.unwrap();
+    let counts = async || -> Vec<u32> {
+        let reports = failure_reports(&operator).await.unwrap();
+        reports.iter().map(|report| report.work[0].1).collect()
+    };
+    let lead_for = async |seconds| {
+        let work = async |_| {
+            pass(seconds).await;
+            Ok(())
+        };
+        run_restartable(&node.election("e"), work).await.unwrap();
+    };
+
+    lead_for(300.0).await;
+    assert_eq!(requests.load(Ordering::Relaxed), 0);
+
+    for failures in 1..=3 {
+        run_restartable(&node.election("e"), async |_| Err("no disk".into())).await.unwrap_err();
+        lead_for(1.0).await;
+        assert_eq!(counts().await, [failures]);
+        lead_for(110.0).await;
+        assert_eq!(counts().await, [failures]);
+    }
+
+    lead_for(45.0).await;
+    assert!(counts().await.is_empty());
+    requests.store(0, Ordering::Relaxed);
+    lead_for(300.0).await;
+    assert_eq!(requests.load(Ordering::Relaxed), 0);
 }

@@ -29,6 +29,21 @@ tests:
           - exp_labels: {group: shop, severity: critical}
             exp_annotations: {summary: "Cannot read group shop from the store"}
 
+  - name: a leader fails once, and later its members fail in turn
+    interval: 1m
+    input_series:
+      - series: coordinator_group_leader_failures{group="shop", election="mailer", member="a"}
+        values: '1 1 stale _x7 1+1x3 stale'
+      - series: coordinator_group_leader_failures{group="shop", election="mailer", member="b"}
+        values: '_x13 1+1x7'
+    alert_rule_test:
+      - {alertname: CoordinatorLeaderFailing, eval_time: 6m, exp_alerts: []}
+      - alertname: CoordinatorLeaderFailing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {group: shop, election: mailer, severity: critical}
+            exp_annotations: {summary: "The leader of mailer keeps failing; see `coordinator status`"}
+
   - name: a member rejects its crontab
     interval: 1m
     input_series:

@@ -50,6 +50,14 @@ groups:
         annotations:
           summary: "Work in {{ $labels.keyspace }} keeps failing; see `coordinator status`"
 
+      # A Python or Node leader counts as failing for two minutes after a single error.
+      - alert: CoordinatorLeaderFailing
+        expr: max by (group, election) (coordinator_group_leader_failures) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The leader of {{ $labels.election }} keeps failing; see `coordinator status`"
+
       - alert: CoordinatorCrontabNotApplied
         expr: max by (group) (coordinator_group_crontab_problems) > 0
         for: 5m

@@ -68,6 +68,22 @@ test("`coordinator schedules` shows a schedule's description", { needs: 'CLI' },
   await until(async () => (await list()).stdout.includes('Sends the invoices'))
 })
 
+test('`coordinator status` shows a leader that keeps failing', { needs: 'CLI' }, async t => {
+  useSqlite(t)
+  const node = await t.connect()
+  node.election('mailer', () => {
+    throw new Error('no disk')
+  })
+  const args = ['--backend', t.url, '--group', node.group, 'status']
+  const status = async (...flags) =>
+    (await promisify(execFile)(setting('CLI'), [...args, ...flags])).stdout
+  const { election, member, error } = await until(async () =>
+    JSON.parse(await status('--json')).failing_leaders.find(it => it.failures > 1),
+  )
+  assert.deepEqual([election, member, error], ['mailer', node.id, 'Error: no disk'])
+  assert.match(await status(), /mailer failed \d+ times/)
+})
+
 test('an unreachable store is reported without the password', async t => {
   const url = await fakeStore(t, socket => socket.destroy())
   const error = await t.connect({ url }).catch(it => it)

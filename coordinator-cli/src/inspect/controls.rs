@@ -109,7 +109,7 @@ pub(super) async fn read(operator: &Operator) -> Result<(Fleet, Report)> {
 /// Like [`read`], but also marks failing work, and prints any warning instead of returning the report.
 pub(super) async fn marked_fleet(operator: &Operator) -> Result<Fleet> {
     let (mut fleet, report) = read(operator).await?;
-    if let Err(error) = failures::read(operator, &mut fleet).await {
+    if let Err(error) = failures::mark(operator, &mut fleet).await {
         note(&format!("cannot tell which work is failing: {error:#}"));
     }
     if let Some(warning) = report.warning() {

@@ -4,9 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use coordinator_node::__private::{
-    CRONTAB_KEY, CRONTAB_PROBLEM, FailureReport, INVALID_ROWS, failure_reports,
-};
+use coordinator_node::__private::{FailureReport, Subject, failure_reports};
 use coordinator_node::{Operator, Work};
 use jiff::Timestamp;
 use serde::Serialize;
@@ -70,17 +68,18 @@ impl Failure {
     }
 }
 
-/// Returns the recent failures, worst first, and marks the failing shards in `fleet`.
-pub(super) async fn read(operator: &Operator, fleet: &mut Fleet) -> Result<Vec<Failure>> {
-    let has_crontab = fleet.members.iter().any(|member| member.metadata.contains_key(CRONTAB_KEY));
-    if fleet.keyspaces.is_empty() && !has_crontab {
-        return Ok(Vec::new());
+/// Marks the failing shards in `fleet`.
+pub(super) async fn mark(operator: &Operator, fleet: &mut Fleet) -> Result<()> {
+    if !fleet.keyspaces.is_empty() {
+        list(failure_reports(operator).await?, fleet);
     }
-    let mut failures: Vec<_> = failure_reports(operator)
-        .await?
-        .into_iter()
-        .flat_map(|report| classify(report, fleet))
-        .collect();
+    Ok(())
+}
+
+/// Returns the recent failures, worst first, and marks the failing shards in `fleet`.
+pub(super) fn list(reports: Vec<FailureReport>, fleet: &mut Fleet) -> Vec<Failure> {
+    let mut failures: Vec<_> =
+        reports.into_iter().flat_map(|report| classify(report, fleet)).collect();
     failures.sort_by_key(|failure| (failure.kind, Reverse(failure.at)));
     // A member that keeps restarting reports the same failure each time.
     let mut seen = BTreeSet::new();
@@ -92,13 +91,13 @@ pub(super) async fn read(operator: &Operator, fleet: &mut Fleet) -> Result<Vec<F
             failure.error.clone(),
         ))
     });
-    Ok(failures)
+    failures
 }
 
 /// Returns the invalid rows of the group's schedule sets, without reading the rest of the fleet.
 pub(super) async fn read_invalid_rows(operator: &Operator) -> Result<Vec<Failure>> {
     let mut reports = failure_reports(operator).await?;
-    reports.retain(|report| report.keyspace.as_str().starts_with(INVALID_ROWS));
+    reports.retain(|report| matches!(report.subject(), Subject::InvalidRows(_)));
     if reports.is_empty() {
         return Ok(Vec::new());
     }
@@ -109,7 +108,7 @@ pub(super) async fn read_invalid_rows(operator: &Operator) -> Result<Vec<Failure
 }
 
 fn invalid_rows(report: &FailureReport) -> Option<Failure> {
-    let set = report.keyspace.as_str().strip_prefix(INVALID_ROWS)?;
+    let Subject::InvalidRows(set) = report.subject() else { return None };
     Some(Failure {
         keyspace: set.to_owned(),
         member: report.member.to_string(),
@@ -123,30 +122,34 @@ fn invalid_rows(report: &FailureReport) -> Option<Failure> {
 
 fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
     let is_live = fleet.snapshot.live().any(|member| member.instance == report.instance);
-    if let Some(failure) = invalid_rows(&report) {
-        return if is_live { vec![failure] } else { Vec::new() };
-    }
-
-    let member = report.member.to_string();
-    let is_about_list = report.is_about_list();
-    if let Some(stage) = report.keyspace.as_str().strip_prefix(CRONTAB_PROBLEM) {
-        let failure = Failure {
-            keyspace: stage.to_owned(),
-            member,
-            kind: Kind::Crontab,
-            work: Vec::new(),
-            count: 1,
-            at: time_of(report.at),
-            error: report.error,
-        };
-        return if is_live { vec![failure] } else { Vec::new() };
-    }
-
-    // A member that has exited can't withdraw its reports.
-    let now = Timestamp::now().as_millisecond().unsigned_abs();
-    if !is_live && !report.outlives_its_member(now) {
+    if !report.is_current(is_live, Timestamp::now().as_millisecond().unsigned_abs()) {
         return Vec::new();
     }
+    let problem = |kind, name: &str| Failure {
+        keyspace: name.to_owned(),
+        member: report.member.to_string(),
+        kind,
+        work: Vec::new(),
+        count: 1,
+        at: time_of(report.at),
+        error: report.error.clone(),
+    };
+    match report.subject() {
+        Subject::Work => classify_work(report, is_live, fleet),
+        Subject::ItemSource => {
+            let set = fleet.keyspace(report.keyspace.as_str());
+            set.map(|set| problem(Kind::List, &set.name)).into_iter().collect()
+        }
+        Subject::Crontab(stage) => vec![problem(Kind::Crontab, stage)],
+        Subject::InvalidRows(_) => invalid_rows(&report).into_iter().collect(),
+        // These have their own list.
+        Subject::Leader(_) => Vec::new(),
+    }
+}
+
+/// Splits a report into the work that its member still owns and the work that has moved.
+fn classify_work(report: FailureReport, is_live: bool, fleet: &mut Fleet) -> Vec<Failure> {
+    let member = report.member.to_string();
     let Some(keyspace) =
         fleet.keyspaces.iter_mut().find(|keyspace| keyspace.name == report.keyspace.as_str())
     else {
@@ -187,9 +190,6 @@ fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
     }
     if moved_count > 0 {
         failures.push(failure(Kind::Moved, moved, moved_count));
-    }
-    if is_about_list {
-        failures.push(failure(Kind::List, Vec::new(), 1));
     }
     failures
 }

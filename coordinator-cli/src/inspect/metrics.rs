@@ -141,6 +141,12 @@ impl Metrics<'_> {
     }
 
     fn failures(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let leaders = self.0.failing_leaders.iter().take(MAX_FAILURE_SERIES).map(|leader| {
+            (vec![("election", &*leader.election), ("member", &*leader.member)], leader.failures)
+        });
+        let help = "Recent failures of a member's work as the leader.";
+        self.gauge(f, "leader_failures", help, leaders)?;
+
         let all = &self.0.failures;
         let counts = self.0.keyspaces.iter().map(|keyspace| {
             (vec![("keyspace", &*keyspace.name)], failures::count(all, &keyspace.name))

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use coordinator_core::{StoreStatus, with_causes};
+use coordinator_node::__private::failure_reports;
 use coordinator_node::{LoginRefused, Operator};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::controls::{self, Report};
+use super::failing_leaders::{self, FailingLeader};
 use super::failures::{self, Failure};
 use super::fleet::{self, Keyspace, Lease, Member};
 use super::history::{self, Summary};
@@ -49,6 +51,8 @@ pub(super) struct Overview {
     /// Each member's color index, which stays stable as others join and leave.
     pub(super) marks: BTreeMap<String, usize>,
     pub(super) leaders: Vec<Lease>,
+    /// Members whose work as a leader has failed in the last two minutes.
+    pub(super) failing_leaders: Vec<FailingLeader>,
     pub(super) locks: Vec<Lock>,
     pub(super) keyspaces: Vec<Keyspace>,
     /// Shards and items that have failed recently, worst first.
@@ -150,20 +154,19 @@ async fn refresh_fleet(
 ) -> Result<()> {
     let parts = timeout(READ_TIMEOUT, async {
         tokio::try_join!(
-            async {
-                let (mut fleet, controls) = controls::read(operator).await?;
-                let failures = failures::read(operator, &mut fleet).await?;
-                Ok((fleet, controls, failures))
-            },
+            controls::read(operator),
+            async { Ok(failure_reports(operator).await?) },
             fleet::leaders(operator),
             locks::read(operator, ""),
             history::summaries(operator, MAX_CHANGES),
             async { Ok(read_store_status(operator).await) },
         )
     });
-    let ((fleet, controls, failures), leaders, locks, mut changes, status) =
+    let ((mut fleet, controls), reports, leaders, locks, mut changes, status) =
         parts.await.ok().context("timed out reading from the store")??;
 
+    let failing_leaders = failing_leaders::list(&reports, &fleet);
+    let failures = failures::list(reports, &mut fleet);
     for change in &mut changes {
         change.item_set =
             !change.shards.is_empty() && history::is_item_set(&fleet.keyspaces, &change.name);
@@ -175,6 +178,7 @@ async fn refresh_fleet(
         overview.marks = marks.assign(&fleet.members.iter().map(|member| &*member.name).collect());
         overview.members = fleet.members;
         overview.leaders = leaders;
+        overview.failing_leaders = failing_leaders;
         overview.locks = locks;
         overview.keyspaces = fleet.keyspaces;
         overview.failures = failures;

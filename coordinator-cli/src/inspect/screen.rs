@@ -105,7 +105,7 @@ impl Screen<'_> {
     fn leading_sections(&self) -> Vec<Section<'_>> {
         let mut sections = vec![Section::Leases, Section::Members];
         let Overview { controls, schedules, schedules_error, .. } = self.overview;
-        if !self.overview.failures.is_empty() {
+        if !self.overview.failures.is_empty() || !self.overview.failing_leaders.is_empty() {
             sections.push(Section::Failures);
         }
         if !controls.controls.is_empty() || controls.controls_error.is_some() {

@@ -1,6 +1,7 @@
 //! End-to-end tests of the operator commands against in-process nodes.
 
 mod crontabs;
+mod failing_leaders;
 mod fixture;
 mod foreign_urls;
 mod items;

@@ -1,5 +1,6 @@
 //! A node's shared services and its shutdown sequence.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
 use std::future::pending;
@@ -8,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
+use coordinator_backend_kit::Mutex;
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{Moment, Profile};
 use tokio::sync::OnceCell;
@@ -25,6 +27,7 @@ use crate::runtime::portable::{sleep, timeout};
 use crate::runtime::tasks::{Ended, Handle};
 #[cfg(feature = "schedule")]
 use crate::schedule::poller::Poller;
+use crate::shards::failing::FailingWork;
 use crate::shards::keyspace::Keyspaces;
 
 /// How long internal tasks get to complete their final requests once all work has stopped.
@@ -50,6 +53,8 @@ pub(crate) struct NodeServices {
     pub(crate) membership: Arc<Membership>,
     pub(crate) handovers: Arc<Handovers>,
     pub(crate) voters: Arc<Voters>,
+    /// The elections in which this node's work has failed, by name.
+    pub(crate) failing_leaders: Arc<Mutex<BTreeMap<String, Arc<FailingWork>>>>,
     pub(crate) bus: Bus,
     pub(crate) keyspaces: Keyspaces,
     store: StoreHandle,
@@ -85,6 +90,7 @@ impl NodeInner {
             membership,
             handovers,
             voters: Arc::default(),
+            failing_leaders: Arc::default(),
             bus,
             keyspaces,
             store,

@@ -1,4 +1,4 @@
-//! The stored form of members' failing shards and items (N6). It is informational only.
+//! The stored form of members' failing shards, items and leaders (N6). It is informational only.
 //!
 //! Members are hashed into a few [pages](super::pages). A member rewrites its own lines, and
 //! removes old ones that departed members left on its page.
@@ -23,11 +23,35 @@ const MAX_ERROR_CHARS: usize = 200;
 
 /// How long a failure stays published once the work has left its member.
 pub(crate) const REMEMBERED_FOR: Duration = Duration::from_mins(10);
+/// How long a leader's failure stays published, whether or not its member is alive.
+pub(crate) const LEADER_REMEMBERED_FOR: Duration = Duration::from_mins(2);
 /// Limits the reports of departed members on one page, because every failing member reads them.
 const MAX_DEPARTED_REPORTS: usize = 4;
 
 /// The prefix of [`FailureReport::keyspace`] for a schedule set's invalid rows. The set's name follows.
-pub const INVALID_ROWS: &str = "coordinator:invalid-rows/";
+pub(crate) const INVALID_ROWS: &str = "coordinator:invalid-rows/";
+/// The prefix of [`FailureReport::keyspace`] for a problem with a member's crontab. The stage follows.
+pub const CRONTAB_PROBLEM: &str = "coordinator:crontab-";
+/// The prefix of [`FailureReport::keyspace`] for a leader's failure. The election's name follows.
+///
+/// The report lists one item, which carries the number of failures. Members before 0.1.7 therefore
+/// keep it like any departed member's failed work, and their command ignores the unknown keyspace.
+pub(crate) const FAILING_LEADER: &str = "coordinator:leader/";
+
+/// What a [`FailureReport`] is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subject<'a> {
+    /// Shards or items of the report's keyspace.
+    Work,
+    /// The member's list of items for the report's keyspace.
+    ItemSource,
+    /// This stage of applying the member's crontab.
+    Crontab(&'a str),
+    /// Invalid rows of this schedule set.
+    InvalidRows(&'a str),
+    /// The member's work as the leader of this election.
+    Leader(&'a str),
+}
 
 /// Work that failed on one member with the same error.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +60,7 @@ pub struct FailureReport {
     pub instance: Instance,
     /// That member's name.
     pub member: MemberId,
-    /// The keyspace or item set.
+    /// The keyspace or item set, or a reserved name that [`Self::subject`] decodes.
     pub keyspace: Keyspace,
     /// The time of the latest failure on the member's clock, in Unix milliseconds.
     pub at: u64,
@@ -49,18 +73,25 @@ pub struct FailureReport {
 }
 
 impl FailureReport {
-    /// Returns whether this is about the member's list of items, and not about any work.
-    pub fn is_about_list(&self) -> bool {
-        self.total == 0
+    /// Returns what the report is about.
+    pub fn subject(&self) -> Subject<'_> {
+        let after = |prefix| self.keyspace.as_str().strip_prefix(prefix);
+        after(INVALID_ROWS)
+            .map(Subject::InvalidRows)
+            .or_else(|| after(CRONTAB_PROBLEM).map(Subject::Crontab))
+            .or_else(|| after(FAILING_LEADER).map(Subject::Leader))
+            .unwrap_or(if self.total == 0 { Subject::ItemSource } else { Subject::Work })
     }
 
-    /// Returns whether the report is still worth showing if its member has exited. Problems with a
-    /// member's own list, crontab or rows end when it exits.
-    pub fn outlives_its_member(&self, unix_millis: u64) -> bool {
-        let is_about_work =
-            !self.is_about_list() && !self.keyspace.as_str().starts_with(INVALID_ROWS);
+    /// Returns whether the report is still worth showing. A member that has exited can't withdraw its
+    /// reports, so they expire. Problems with its own list, crontab or rows end when it exits.
+    pub fn is_current(&self, is_member_live: bool, unix_millis: u64) -> bool {
         let age = Duration::from_millis(unix_millis.saturating_sub(self.at));
-        is_about_work && age < REMEMBERED_FOR
+        match self.subject() {
+            Subject::Work => is_member_live || age < REMEMBERED_FOR,
+            Subject::ItemSource | Subject::Crontab(_) | Subject::InvalidRows(_) => is_member_live,
+            Subject::Leader(_) => age < LEADER_REMEMBERED_FOR,
+        }
     }
 
     /// Returns whether the same work failed the same way, as it does after a restart.
@@ -201,7 +232,7 @@ impl Update<'_> {
 
     /// Selects departed members' newest reports, and only one from a crash loop.
     fn worth_keeping(&self, mut departed: Vec<FailureReport>) -> Vec<FailureReport> {
-        departed.retain(|report| report.outlives_its_member(self.unix_millis));
+        departed.retain(|report| report.is_current(false, self.unix_millis));
         departed.sort_by_key(|report| Reverse(report.at));
         let mut kept = Vec::new();
         for report in departed {
@@ -256,6 +287,17 @@ mod tests {
         let new = report(WRITER, NOW);
         let page = publish(vec![report(WRITER, NOW - 1), recent.clone(), expired], &new);
         assert_eq!(page, [new, recent]);
+    }
+
+    #[test]
+    fn a_leaders_report_expires_after_two_minutes_even_if_it_is_never_withdrawn() {
+        let leader =
+            FailureReport { keyspace: format!("{FAILING_LEADER}e").into(), ..report(1, NOW) };
+        assert_eq!(leader.subject(), Subject::Leader("e"));
+        for is_member_live in [false, true] {
+            assert!(leader.is_current(is_member_live, NOW + 119_999));
+            assert!(!leader.is_current(is_member_live, NOW + 120_000));
+        }
     }
 
     #[test]

@@ -20,7 +20,8 @@ use crate::members::Membership;
 use crate::runtime::backend_call::{CALL_TIMEOUT, call_within};
 use crate::runtime::context::Context;
 use crate::runtime::failure_reports::{
-    FailureReport, FailureReports, REMEMBERED_FOR, Update, summarize,
+    FAILING_LEADER, FailureReport, FailureReports, LEADER_REMEMBERED_FOR, REMEMBERED_FOR, Update,
+    summarize,
 };
 use crate::runtime::failures::Listed;
 use crate::runtime::portable::{sleep, timeout};
@@ -77,6 +78,8 @@ pub(crate) struct FailingWork {
     context: Arc<Context>,
     membership: Arc<Membership>,
     keyspace: Keyspace,
+    /// How long a failure is kept once this member no longer owns the work.
+    remembered_for: Duration,
     state: Mutex<State>,
     changed: Notify,
 }
@@ -140,8 +143,8 @@ impl Failure {
         self.lease.upgrade().is_some_and(|state| state.lease().is_ok())
     }
 
-    fn is_over(&self, now: Moment) -> bool {
-        let kept_for = if self.is_owned() { RECOVERED_AFTER } else { REMEMBERED_FOR };
+    fn is_over(&self, now: Moment, remembered_for: Duration) -> bool {
+        let kept_for = if self.is_owned() { RECOVERED_AFTER } else { remembered_for };
         now >= self.restart_at + kept_for
     }
 }
@@ -152,10 +155,30 @@ impl FailingWork {
         membership: &Arc<Membership>,
         keyspace: &Keyspace,
     ) -> Arc<Self> {
+        Self::remembering(context, membership, keyspace.clone(), REMEMBERED_FOR)
+    }
+
+    /// Tracks this member's failures as the leader of an election.
+    pub(crate) fn of_leader(
+        context: &Arc<Context>,
+        membership: &Arc<Membership>,
+        election: &str,
+    ) -> Arc<Self> {
+        let keyspace = format!("{FAILING_LEADER}{election}").into();
+        Self::remembering(context, membership, keyspace, LEADER_REMEMBERED_FOR)
+    }
+
+    fn remembering(
+        context: &Arc<Context>,
+        membership: &Arc<Membership>,
+        keyspace: Keyspace,
+        remembered_for: Duration,
+    ) -> Arc<Self> {
         Arc::new(Self {
             context: context.clone(),
             membership: membership.clone(),
-            keyspace: keyspace.clone(),
+            keyspace,
+            remembered_for,
             state: Mutex::default(),
             changed: Notify::new(),
         })
@@ -187,6 +210,13 @@ impl FailingWork {
                 failure.since = self.context.now();
             }
         }
+    }
+
+    /// Records a failure that ended this member's term as the leader.
+    pub(crate) fn leader_failed(self: &Arc<Self>, error: &str) {
+        self.record(Some(Work::Item("leader".into())), Weak::new(), error, Duration::ZERO);
+        // Readers expire the report by its time, so publish every failure and not only the first.
+        self.changed.notify_one();
     }
 
     /// Publishes a problem with this member's item source.
@@ -293,7 +323,10 @@ impl FailingWork {
     ) {
         let now = self.context.now();
         let mut state = self.state.lock();
-        let earlier = state.failures.remove(&work).filter(|failure| !failure.is_over(now));
+        let earlier = state
+            .failures
+            .remove(&work)
+            .filter(|failure| !failure.is_over(now, self.remembered_for));
         if earlier.is_none() {
             self.changed.notify_one();
         }
@@ -387,7 +420,7 @@ impl FailingWork {
     fn reports(&self) -> Vec<FailureReport> {
         let now = self.context.now();
         let failures = &mut self.state.lock().failures;
-        failures.retain(|_, failure| !failure.is_over(now));
+        failures.retain(|_, failure| !failure.is_over(now, self.remembered_for));
 
         let mut reports = BTreeMap::new();
         let mut bytes = 0;

@@ -85,6 +85,11 @@ function failure({ keyspace: name, member: owner, kind, work, count, at, error }
     element("span", "cell", error, small(times > 1 ? `${times} failures, last at ` : "", time(at))));
 }
 
+function failingLeader({ election, member: name, failures, at, error }) {
+  return element("div", "failure", element("span", "badge failing", "✕ leader"), element("b", "", election), member(name),
+    element("span", "cell", error, small(failures > 1 ? `${failures} failures, last at ` : "", time(at))));
+}
+
 function controls() {
   const older = short(state.controls_ignored_by.join(", "));
   const warning = state.controls_error
@@ -154,8 +159,9 @@ function draw() {
   fill("group", [state.group]);
   byId("quarantine").hidden = !state.quarantine && !state.quarantine_error;
   fill("quarantine", quarantine());
-  byId("failures").hidden = !state.failures.length;
-  fill("failures", [element("h2", "", "Recent failures"), ...capped(state.failures, MAX_FAILURES, failure)]);
+  byId("failures").hidden = !state.failures.length && !state.failing_leaders.length;
+  fill("failures", [element("h2", "", "Recent failures"), ...capped(state.failing_leaders, MAX_FAILURES, failingLeader),
+    ...capped(state.failures, MAX_FAILURES, failure)]);
   byId("controls").hidden = !state.controls.length && !state.controls_error;
   fill("controls", controls());
   fill("leases", leases());
@@ -168,6 +174,8 @@ function draw() {
 function findProblems() {
   const problems = state.schedules_error ? ["Schedules out of date"] : statusCounts(["failing", "overdue"], "schedule");
   if (state.quarantine) problems.unshift("Quarantined");
+  const elections = new Set(state.failing_leaders.map(it => it.election)).size;
+  if (elections) problems.push(`${counted(elections, "leader")} failing`);
   if (state.failures.some(it => it.kind === "crontab")) problems.push("Crontab not applied");
   const invalid = state.failures.filter(it => it.kind === "invalid").reduce((sum, it) => sum + it.count, 0);
   if (invalid) problems.push(counted(invalid, "invalid schedule row"));
