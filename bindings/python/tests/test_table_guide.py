@@ -25,16 +25,24 @@ url = os.environ["DATABASE_URL"]
 options = psycopg.conninfo.conninfo_to_dict(url)
 primary = {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname")}
 replica = {**primary, "OPTIONS": {**options, "options": "-c search_path=replica"}}
-databases = {"default": {**primary, "OPTIONS": options}, "replica": replica}
-settings.configure(DATABASES=databases, DATABASE_ROUTERS=[Router()])
+DATABASES = {"default": primary, "replica": replica}
+POOL
+primary["OPTIONS"].update(options)
+settings.configure(DATABASES=DATABASES, DATABASE_ROUTERS=[Router()])
 django.setup()
-from django.db import models
+from django.db import DataError, IntegrityError, models
 
 class Event(models.Model):
     account_id = models.IntegerField()
     cents = models.BigIntegerField()
     class Meta:
         app_label, db_table = "bank", "events"
+
+class FailedEvent(models.Model):
+    id = models.BigIntegerField(primary_key=True)
+    error = models.TextField()
+    class Meta:
+        app_label, db_table = "bank", "failed_events"
 
 def apply(event):
     with connection.cursor() as cursor:
@@ -47,7 +55,7 @@ node.serve()
 
 SQLALCHEMY = """
 import asyncio, os
-from sqlalchemy import text
+from sqlalchemy import select, text
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 from coordinator_fleet import connect
@@ -78,6 +86,10 @@ def block(language, text):
     return next(it for it in re.findall(rf"```{language}\n(.*?)```", GUIDE, re.S) if text in it)
 
 
+def django(fragment):
+    return insert(DJANGO.replace("POOL", block("python", '"pool": True')), fragment)
+
+
 def insert(program, fragment):
     def indented(found):
         return textwrap.indent(fragment, found[1])
@@ -104,12 +116,30 @@ def test_django_reads_from_the_primary_or_fails(bank):
     db, start = bank
     db.execute("alter table events rename account to account_id")
     db.execute("create schema replica; create table replica.events (like events)")
-    fragment = block("python", "transaction.atomic()")
-    routed = start(insert(DJANGO, fragment.replace(".using(connection.alias)", "")))
+    fragment = block("python", "in_bulk")
+    routed = start(django(fragment.replace(".using(connection.alias)", "")))
     block_until(lambda: "KeyError: 1" in routed.output)
-    start(insert(DJANGO, fragment))
+    start(django(fragment))
     routed.close()
     until_balance(db, 70)
+
+
+def test_django_skips_an_event_that_violates_a_deferred_constraint(bank):
+    db, start = bank
+    db.execute(block("sql", "create table failed_events"))
+    db.execute("alter table events rename account to account_id")
+    db.execute("insert into events (account_id, cents) values (1, 1), (1, 7)")
+    db.execute("create table allowed (cents bigint primary key)")
+    db.execute("insert into allowed values (0), (100), (70), (77)")
+    db.execute("alter table balances add foreign key (cents) references allowed initially deferred")
+    loop = block("python", "in_bulk").replace("apply(events[id])", "FRAGMENT")
+    fragment = insert(loop, block("python", "check_constraints"))
+    unchecked = start(django(fragment.replace("connection.check_constraints()", "")))
+    block_until(lambda: "IntegrityError" in unchecked.output)
+    start(django(fragment))
+    unchecked.close()
+    until_balance(db, 77)
+    assert db.execute("select id from failed_events").fetchall() == [(3,)]
 
 
 def test_sqlalchemy_applies_each_event(bank):
