@@ -16,7 +16,7 @@ pub use crate::runtime::context::EarlyStop;
 use crate::runtime::failure_reports::FailureReports;
 pub use crate::runtime::failure_reports::{CRONTAB_PROBLEM, FailureReport, Subject, redacted};
 #[cfg(feature = "schedule")]
-pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, crontab_versions};
+pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, crontab_versions, settle_requests};
 use crate::shards::failing::FailingWork;
 pub use crate::shards::failing::Problem;
 pub use crate::shards::{

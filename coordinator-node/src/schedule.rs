@@ -46,7 +46,7 @@ pub use self::attempt::ScheduledRun;
 pub use self::calendar::{Calendar, CalendarError};
 pub use self::catalog::{CRONTAB_KEY, Origin, crontab_versions};
 pub use self::control::crontabs::Crontabs;
-pub use self::control::{ScheduleControl, ScheduleError};
+pub use self::control::{ScheduleControl, ScheduleError, settle_requests};
 pub use self::outcome::RunOutcome;
 use self::plan::{Definition, MAX_DETAIL_CHARS};
 pub use self::report::{RunEntry, ScheduleReport, ScheduleStatus};

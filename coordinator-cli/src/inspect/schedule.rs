@@ -8,7 +8,7 @@ mod run;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use coordinator_node::{Operator, ScheduleStatus};
+use coordinator_node::{Operator, ScheduleError, ScheduleStatus};
 use tokio::time::{Instant, sleep};
 
 use self::pause::{Change, paused};
@@ -172,26 +172,29 @@ async fn cancel(operator: &Operator, name: &str) -> Result<()> {
 }
 
 async fn pause(operator: &Operator, name: &str) -> Result<()> {
-    if runs::report(operator, name).await?.paused {
-        return print(&format!("`{name}` is already paused"));
-    }
+    // Send the request either way, because a resume with an unknown outcome may still land.
+    let was_paused = runs::report(operator, name).await?.paused;
     operator
         .schedule(name)
         .pause()
         .await
         .map_err(|error| runs::request_failed("pause", name, error))?;
+    if was_paused {
+        return print(&format!("`{name}` is already paused"));
+    }
     print(&paused(&runs::report(operator, name).await?))
 }
 
 async fn resume(operator: &Operator, name: &str) -> Result<()> {
-    if !runs::report(operator, name).await?.paused {
-        return print(&format!("`{name}` is not paused"));
+    // Send the request either way, because a pause with an unknown outcome may still land.
+    let was_paused = runs::report(operator, name).await?.paused;
+    match operator.schedule(name).resume().await {
+        // A schedule that an older version runs can't be paused in the first place.
+        Ok(()) | Err(ScheduleError::OlderVersion { .. }) if !was_paused => {
+            return print(&format!("`{name}` is not paused"));
+        }
+        resumed => resumed.map_err(|error| runs::request_failed("resume", name, error))?,
     }
-    operator
-        .schedule(name)
-        .resume()
-        .await
-        .map_err(|error| runs::request_failed("resume", name, error))?;
     let next = next_run(operator, name).await?;
     print(&format!("resumed `{name}`; {next}"))
 }

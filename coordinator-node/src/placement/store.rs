@@ -162,14 +162,17 @@ impl Store {
             let decoded = decode(stored.as_ref());
             let before = decoded.as_ref().ok().cloned();
             let after = edit(decoded)?;
-            if before.as_ref() == Some(&after) {
-                return Ok(false);
-            }
+            // Write even if nothing changes, so that an earlier swap with an unknown outcome can't land.
+            let is_changed = before.as_ref() != Some(&after);
+            let document = match &stored {
+                Some(stored) if !is_changed => stored.document.clone(),
+                _ => after.encode(),
+            };
             let mut swap =
-                Swap::new(group.clone(), keyspace.clone(), control_store::TOKEN, after.encode());
+                Swap::new(group.clone(), keyspace.clone(), control_store::TOKEN, document);
             swap.expected = stored.map(|stored| stored.epoch);
             if let Swapped::Stored(_) = self.swap(swap).await? {
-                return Ok(true);
+                return Ok(is_changed);
             }
             retries.wait().await?;
         }

@@ -202,6 +202,25 @@ impl<R: Row> Table<R> {
         Ok(Self::parse(&page))
     }
 
+    /// Raises the revision of the buckets of `names`, so that no earlier write with an unknown outcome
+    /// can still land in them.
+    pub(crate) async fn settle(
+        store: &dyn CheckpointStore,
+        group: &Group,
+        names: &[String],
+    ) -> Result<(), CheckpointError> {
+        let pages = Pages::new(store, group, R::KEYSPACE);
+        let buckets: BTreeSet<u8> = names.iter().map(|name| bucket_of(name)).collect();
+        for bucket in buckets {
+            let shard = ShardId::new(bucket.into());
+            let page = pages.read(shard).await?;
+            let text = if page.text().is_empty() { "{}" } else { page.text() };
+            // Losing the race is just as good, because the winner has raised the revision.
+            pages.write(shard, &page, text.to_owned()).await?;
+        }
+        Ok(())
+    }
+
     /// Writes the buckets that changed. Returns `false` if another process changed one first.
     pub(crate) async fn write(
         mut self,

@@ -261,12 +261,19 @@ impl ScheduleControl {
 
     /// Skips all due times and retries until [`Self::resume`] is called. A run in progress continues.
     pub async fn pause(&self) -> Result<(), ScheduleError> {
-        self.request(|requests, now| {
-            if !requests.is_paused() {
+        let pause = |requests: &mut Requests, now| {
+            let was_paused = requests.is_paused();
+            if !was_paused {
                 requests.pause = Some(stamp(requests.resume, now));
             }
-        })
-        .await
+            was_paused
+        };
+        if self.request(pause).await? {
+            // That wrote nothing, so a resume with an unknown outcome could still land.
+            portable(settle(&self.context, std::slice::from_ref(&self.name))).await?;
+            self.request(pause).await?;
+        }
+        Ok(())
     }
 
     /// Resumes a paused schedule at its next due time.
@@ -448,6 +455,21 @@ fn required_stores(context: &Context) -> Result<Stores<'_>, ScheduleError> {
         (Some(checkpoints), Some(locks)) => Ok(Stores { checkpoints, locks }),
         _ => Err(store_error("schedules need a backend with locks and checkpoints")),
     }
+}
+
+/// Ensures that each earlier request for these schedules has either landed or never will.
+pub async fn settle_requests(operator: &Operator, names: &[String]) -> Result<(), ScheduleError> {
+    portable(settle(operator.context(), names)).await
+}
+
+fn settle<'f>(
+    context: &'f Context,
+    names: &'f [String],
+) -> Precompiled<'f, Result<(), ScheduleError>> {
+    Precompiled::new(async move {
+        let store = required_stores(context)?.checkpoints;
+        Table::<Requests>::settle(store, &context.group, names).await.map_err(store_error)
+    })
 }
 
 /// Returns the time for a request that supersedes `previous`, even if the clock was set back.

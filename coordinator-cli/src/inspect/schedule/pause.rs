@@ -1,6 +1,7 @@
 //! `schedule pause` and `schedule resume` for every schedule in the group.
 
 use anyhow::{Context as _, Result, bail, ensure};
+use coordinator_node::__private::settle_requests;
 use coordinator_node::{Operator, ScheduleError, ScheduleReport, ScheduleStatus};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -18,7 +19,13 @@ pub(super) enum Change {
 
 impl Change {
     pub(super) async fn apply_to_all(self, operator: &Operator) -> Result<()> {
-        let mut reports = operator.schedules().await.context("cannot list the schedules")?;
+        let list = async || operator.schedules().await.context("cannot list the schedules");
+        // Schedules that need no change are skipped, so an earlier request must not land afterward.
+        let names: Vec<_> = list().await?.into_iter().map(|report| report.state.name).collect();
+        settle_requests(operator, &names)
+            .await
+            .with_context(|| format!("cannot {} the schedules", self.verb()))?;
+        let mut reports = list().await?;
         reports.retain(|report| match self {
             // A set only keeps a removed row because it may come back at any time.
             Self::Pause => report.in_set || report.status != ScheduleStatus::Retired,
