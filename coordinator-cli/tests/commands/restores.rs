@@ -143,7 +143,14 @@ fn a_job_that_the_backup_lacks_stays_paused() {
     lab.expect(&format!("{OLD} export newer"), 0, "exported");
     lab.expect(&format!("{OLD} schedule pause job"), 0, "");
     lab.expect(&format!("{OLD} import --replace backup"), 0, "imported");
-    lab.expect(&format!("{OLD} import --replace --dry-run newer"), 0, "pauses (job)");
+    let output = lab.expect(&format!("{OLD} import --replace --dry-run newer"), 0, "pauses (job)");
+    assert!(!output.contains("stay paused"), "{output}");
+    let other = format!("--backend {NEW_URL}");
+    let target = OLD.trim_start_matches("--backend ");
+    lab.expect(&format!("{other} {SEED}"), 0, "seeded");
+    for flags in ["--replace --dry-run", "--replace"] {
+        lab.expect(&format!("{other} move {flags} {target}"), 0, "will stay paused: job;");
+    }
     assert_eq!(start().after("schedule `job` is "), "paused");
 }
 

@@ -60,6 +60,24 @@ pub(super) async fn describe(
     Ok(found)
 }
 
+/// Names the group's paused schedules, apart from those in `excluded`.
+pub(super) async fn paused_except(
+    store: &Store<'_>,
+    excluded: &BTreeSet<String>,
+) -> Result<Vec<String>> {
+    let keyspaces = keyspaces(store).await?;
+    let schedules: Vec<_> = keyspaces
+        .iter()
+        .filter_map(|name| name.strip_prefix(SCHEDULE_PREFIX))
+        .filter(|name| !excluded.contains(*name))
+        .map(str::to_owned)
+        .collect();
+    let read_pauses = || paused_schedules(store.checkpoints, store.group, &schedules).boxed();
+    let mut paused = store.call(read_pauses, CheckpointError::kind).await?;
+    paused.retain(|name| !excluded.contains(name));
+    Ok(paused)
+}
+
 async fn keyspaces(store: &Store<'_>) -> Result<Vec<String>> {
     let mut found = store.checkpoint_keyspaces().await?;
     found.names.extend(store.assigned_keyspaces().await?);

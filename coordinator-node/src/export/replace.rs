@@ -93,7 +93,8 @@ pub(super) async fn announce(
     Ok(())
 }
 
-/// Checks that the group may be overwritten, and describes what it would lose.
+/// Checks that the group may be overwritten, and describes what it would lose. Warns of the pauses
+/// that it would keep.
 async fn overwrites(
     store: &Store<'_>,
     mark: &Mark,
@@ -117,6 +118,10 @@ async fn overwrites(
         return Err(StateError::NeedsForce { risk });
     }
     let copied = file.schedules()?;
+    let schedules = inventory::paused_except(store, &copied).await?;
+    if !schedules.is_empty() {
+        store.warn(&Warning::StayPaused { schedules });
+    }
     inventory::describe(store, |schedule| copied.contains(schedule)).await
 }
 

@@ -8,6 +8,8 @@ use coordinator_core::Group;
 use jiff::SignedDuration;
 use serde::Serialize;
 
+use super::error::listed;
+
 #[derive(Clone)]
 pub(super) struct Observer {
     pub(super) on_progress: Arc<dyn Fn(Progress) + Send + Sync>,
@@ -92,6 +94,13 @@ pub enum Warning {
         /// Describes each kind of data.
         found: Vec<String>,
     },
+    /// A [replacement](super::GroupState::replace) leaves schedules paused that the copy lacks. They
+    /// aren't listed until a process runs them again.
+    #[non_exhaustive]
+    StayPaused {
+        /// Their names.
+        schedules: Vec<String>,
+    },
     /// An import is about to quarantine the whole store, including its other groups.
     #[non_exhaustive]
     Quarantine {
@@ -112,6 +121,13 @@ impl fmt::Display for Warning {
             Self::Overwriting { group, found } => {
                 write!(f, "replacing group `{group}` will overwrite its {}", found.join(", "))
             }
+            Self::StayPaused { schedules } => write!(
+                f,
+                "these schedules aren't in the copy, and will stay paused: {}; run `coordinator \
+                 schedule resume --all` after you start the fleet, because it skips them until then, \
+                 or resume them by name",
+                listed(schedules)
+            ),
             Self::Quarantine { duration } => write!(
                 f,
                 "the file is a backup of a running fleet, so the import will start a quarantine, and \

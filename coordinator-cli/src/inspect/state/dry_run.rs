@@ -9,7 +9,7 @@ use serde_json::json;
 use super::{
     COPY_AGAIN, Import, RESTORE_AGAIN, connect, explain, warn_about_omissions, with_contents,
 };
-use crate::inspect::output::{Output, listed, note, print, print_json};
+use crate::inspect::output::{Output, listed, note, print, print_json, warn};
 use crate::target::{Access, Target, Writes, is_not_set_up};
 
 pub(super) fn report_move(output: Output, plan: &MovePlan, url: &str) -> Result<()> {
@@ -68,6 +68,7 @@ pub(super) async fn import(command: &Import, store: &Target, file: &mut ExportFi
         }
         operator => {
             let state = operator?.state().force(command.force).replace(command.replace);
+            let state = state.on_warning(|warning| warn(&format!("warning: {warning}")));
             state.plan_import(file).await.map_err(|error| explain("import the file", error))?
         }
     };

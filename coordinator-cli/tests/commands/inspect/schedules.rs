@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use coordinator_core::__private::SCHEDULE_REQUESTS;
+use coordinator_core::FencingToken;
 use coordinator_node::RunOutcome;
 
 use crate::inspect::fixture::{Fleet, line_with, with_timeout};
@@ -200,4 +202,46 @@ async fn every_printed_time_is_labeled_with_its_zone() {
         let times = text.split(' ').filter(|word| word.matches(':').count() == 2);
         assert_eq!(text.matches(" JST").count(), times.count().max(1), "{line}: {text}");
     }
+}
+
+/// A write with an unknown outcome can land for as long as its page keeps its revision.
+#[tokio::test]
+async fn a_request_that_changes_nothing_keeps_an_earlier_one_from_landing() {
+    let scene = Scene::new().await;
+    scene.add_overdue("backup").await;
+    let store = scene.operator.backend().checkpoints.as_ref().unwrap();
+    let (group, keyspace) = (scene.operator.group(), SCHEDULE_REQUESTS.into());
+    for (first, repeated, part) in [
+        ("resume", "resume backup", "is not paused"),
+        ("resume", "resume --all", "no paused schedules"),
+        ("pause", "pause backup", "already paused"),
+        ("pause", "pause --all", "already paused"),
+    ] {
+        for verb in ["pause", first] {
+            scene.fleet.assert_output(&format!("schedule {verb} backup"), 0, "").await;
+        }
+        let (page, mut late) = store.list(group, &keyspace).await.unwrap().pop_first().unwrap();
+        late.fence = FencingToken::new(late.fence.get() + 1);
+        scene.fleet.assert_output(&format!("schedule {repeated}"), 0, part).await;
+        assert!(!store.replace(group, &keyspace, page, &late).await.unwrap(), "{repeated}");
+    }
+}
+
+#[tokio::test]
+async fn a_replacement_names_the_schedules_that_stay_paused() {
+    let scene = Scene::new().await;
+    let fleet = &scene.fleet;
+    scene.add_overdue("old").await;
+    scene.node.shutdown().await.unwrap();
+    fleet.assert_output("export backup.jsonl", 0, "").await;
+    scene.add_overdue("newest").await;
+    let warning = "will stay paused: newest; run `coordinator schedule resume --all` after";
+    fleet
+        .assert_outputs(&[
+            ("schedule pause --all", 0, "paused `newest`"),
+            ("import --replace --dry-run backup.jsonl", 0, warning),
+            ("import --replace backup.jsonl", 0, warning),
+            ("schedule resume newest", 0, "resumed `newest`"),
+        ])
+        .await;
 }
