@@ -5,8 +5,9 @@ use std::io::{IsTerminal as _, Write as _, stdout};
 use anyhow::Result;
 use coordinator_node::Operator;
 
+use super::fleet::group_has_no;
 use super::monitor;
-use super::output::{Output, print_json};
+use super::output::{Output, note, print_json};
 use super::screen::Screen;
 
 /// The width of the output if it isn't a terminal.
@@ -25,6 +26,14 @@ pub(super) async fn run(operator: &Operator, output: Output) -> Result<()> {
     let screen = Screen { overview: &overview, columns, has_colors: false };
     for line in screen.summary() {
         writeln!(stdout(), "{}", line.to_string().trim_end())?;
+    }
+    let is_unused = overview.members.is_empty()
+        && overview.leaders.is_empty()
+        && overview.locks.is_empty()
+        && overview.keyspaces.is_empty()
+        && overview.schedules.as_ref().is_none_or(Vec::is_empty);
+    if is_unused {
+        note(&group_has_no(operator, "members"));
     }
     Ok(())
 }

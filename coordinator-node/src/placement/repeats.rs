@@ -32,20 +32,46 @@ impl<'a> Progress<'a> {
 }
 
 /// Warns if some keys may resume before their old position. Both lists are in shard order.
+/// `is_kept` says that the old shards still have their positions, so a resize back can undo this one.
 pub(super) fn warn_of_repeats(
     keyspace: &Keyspace,
     old: &[Option<Position>],
     new: &[Option<Position>],
+    is_kept: bool,
 ) {
     let moved_back = count_moved_back(old, new);
-    if moved_back > 0 {
-        warn!(
-            "the resize may have moved positions back for the keys of {moved_back} of the {} old \
-             shards of `{keyspace}`, so their events can be processed again; when you multiply the \
-             count, `--inherit-positions` (`StartPositions::Inherit` in Rust) avoids that",
-            old.len()
-        );
+    if moved_back == 0 {
+        return;
     }
+    let (from, to) = (old.len(), new.len());
+    let advice = if !to.is_multiple_of(from) {
+        String::new()
+    } else if is_kept {
+        format!(
+            "; if you route keys by `hash mod count`, don't start any member yet: resize back with \
+             `--count {from} --keep-positions`, and then resize with `--count {to} \
+             --inherit-positions` (`StartPositions::Keep` and `Inherit` in Rust)"
+        )
+    } else {
+        format!(
+            "; if you route keys by `hash mod count`, you can avoid that before you start any member: \
+             use `coordinator checkpoint reset` to set each shard j to the previous position of shard \
+             j mod {from}"
+        )
+    };
+    warn!(
+        "the resize may have moved positions back for the keys of {moved_back} of the {from} old \
+         shards of `{keyspace}`, so their events can be processed again{advice}"
+    );
+}
+
+/// Warns that a resize to the same count had no new shards to pass positions to.
+pub(super) fn warn_of_nothing_inherited(keyspace: &Keyspace, count: u16) {
+    warn!(
+        "no positions were inherited, because the shard count of `{keyspace}` was already {count}; if \
+         you resized it with `--keep-positions` and no member has run since, resize back to the old \
+         count with that flag, and then inherit"
+    );
 }
 
 /// Counts the old shards that have keys whose new position is, or may be, earlier.

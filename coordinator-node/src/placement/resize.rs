@@ -10,7 +10,7 @@ use coordinator_core::{
 
 use super::checkpoints::{Edit, Overwrite, check_position};
 use super::error::PlacementError;
-use super::repeats::warn_of_repeats;
+use super::repeats::{warn_of_nothing_inherited, warn_of_repeats};
 use super::store::{Store, call};
 use super::{Placement, Result};
 
@@ -149,7 +149,11 @@ impl Placement {
                     .collect();
                 write_pending(store, keyspace, &mut placeholder, &mut overwrite).await?;
             }
-            warn_of_repeats(keyspace, &old, &(0..count).map(new_start).collect::<Vec<_>>());
+            let new: Vec<_> = (0..count).map(new_start).collect();
+            warn_of_repeats(keyspace, &old, &new, start == StartPositions::Keep);
+            if inherits && count == old_count {
+                warn_of_nothing_inherited(keyspace, count);
+            }
 
             let layout = Layout::Fixed { shards: count };
             let resized = Document::new(placeholder.planner, layout, placeholder.routing)

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use coordinator_core::{FencingToken, Instance, Join, Routing, Swap};
+use coordinator_core::{
+    FencingToken, Instance, Join, Position, Routing, ShardId, StoredCheckpoint, Swap,
+};
 use coordinator_node::{Node, ShardConfig};
 use serde_json::json;
 
@@ -246,4 +248,75 @@ async fn owners_and_leaders_are_found_with_their_metadata() {
             ("owner 3", 1, "orders/3 has no live owner"),
         ])
         .await;
+}
+
+#[tokio::test]
+async fn the_advice_after_keeping_positions_repairs_them() {
+    let fleet = Fleet::new();
+    let worker = fleet.builder("a").start().await.unwrap();
+    tokio::spawn(worker.sharding(ShardConfig::new("orders", 2)).run(async |shard| {
+        shard.save(7 + shard.id().get()).await?;
+        shard.draining().await;
+        Ok(())
+    }));
+    fleet.until_positions(&["7", "8"]).await;
+    worker.shutdown().await.unwrap();
+    let advice =
+        "`--count 2 --keep-positions`, and then resize with `--count 4 --inherit-positions`";
+    fleet
+        .assert_outputs(&[
+            ("resize orders --count 4 --keep-positions", 0, advice),
+            ("resize orders --count 4 --inherit-positions", 0, "no positions were inherited"),
+            ("resize orders --count 2 --keep-positions", 0, "from 4 to 2 shards"),
+            ("resize orders --count 4 --inherit-positions", 0, "from 2 to 4 shards"),
+        ])
+        .await;
+    fleet.until_positions(&["7", "8", "7", "8"]).await;
+}
+
+#[tokio::test]
+async fn a_control_that_changes_nothing_keeps_an_earlier_write_from_landing() {
+    let fleet = Fleet::new();
+    let _a = fleet.worker("a").await;
+    fleet.until_positions(&["a"; 4]).await;
+    fleet.assert_output("freeze", 0, "froze").await;
+    let operator = fleet.builder("operator").operator().await.unwrap();
+    let store = operator.backend().assignments.as_ref().unwrap();
+    let (group, keyspace) = ("coordinator:controls".into(), operator.group().as_str().into());
+    // A swap that is still in flight expects this epoch.
+    let epoch = async || store.load(&group, &keyspace).await.unwrap().unwrap().epoch;
+    for (line, part) in [
+        ("freeze", "already frozen"),
+        ("uncordon a", "is not cordoned"),
+        ("unpin orders/0", "is not pinned"),
+    ] {
+        let before = epoch().await;
+        fleet.assert_output(line, 0, part).await;
+        assert!(epoch().await > before, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn unmarking_an_open_group_keeps_an_earlier_mark_from_landing() {
+    let fleet = Fleet::new();
+    let operator = fleet.builder("operator").operator().await.unwrap();
+    let store = operator.backend().checkpoints.as_ref().unwrap();
+    fleet.assert_output("unmark", 0, "is not marked").await;
+    let late = StoredCheckpoint {
+        fence: FencingToken::new(1),
+        position: Some(Position::new("moving 1 1 sqlite:new.db")),
+    };
+    let keyspace = "coordinator:move".into();
+    assert!(!store.replace(operator.group(), &keyspace, ShardId::new(0), &late).await.unwrap());
+}
+
+#[tokio::test]
+async fn status_hints_at_a_wrong_group() {
+    let fleet = Fleet::new();
+    let a = fleet.worker("a").await;
+    fleet.until_positions(&["a"; 4]).await;
+    fleet.assert_output("status --group typo", 0, "has no members (check --group").await;
+    a.shutdown().await.unwrap();
+    let text = fleet.assert_output("status", 0, "").await;
+    assert!(!text.contains("check --group"), "{text}");
 }
