@@ -161,9 +161,12 @@ impl LogFeed {
         if pending == PendingRows::HeldBack {
             self.log.held_back_by(batch.snapshot.xmin());
         }
+        if !batch.rows.is_empty() {
+            self.schedule.advanced();
+        }
         // Otherwise, there may be more rows, and the next read follows immediately.
         if !is_full && !is_shared {
-            self.schedule.caught_up(&self.state, pending, !batch.rows.is_empty());
+            self.schedule.caught_up(&self.state, pending);
         }
     }
 

@@ -83,19 +83,19 @@ impl PollSchedule {
         };
     }
 
-    /// Schedules the next read once all deliverable rows have been read.
-    pub(super) fn caught_up(
-        &mut self,
-        state: &ReadState,
-        pending: PendingRows,
-        has_advanced: bool,
-    ) {
-        self.error_backoff.reset();
-        if pending == PendingRows::None || has_advanced {
-            self.held_back_backoff.reset();
-        }
-        if has_advanced && let Urgency::Unnotified { active_at } = &mut self.urgency {
+    /// Records that a read returned rows, whether or not the feed has caught up (P31).
+    pub(super) fn advanced(&mut self) {
+        self.held_back_backoff.reset();
+        if let Urgency::Unnotified { active_at } = &mut self.urgency {
             *active_at = Instant::now();
+        }
+    }
+
+    /// Schedules the next read once all deliverable rows have been read.
+    pub(super) fn caught_up(&mut self, state: &ReadState, pending: PendingRows) {
+        self.error_backoff.reset();
+        if pending == PendingRows::None {
+            self.held_back_backoff.reset();
         }
         self.next_read = match pending {
             PendingRows::None => NextRead::WhenWoken(self.log.watch(state, self.urgency)),

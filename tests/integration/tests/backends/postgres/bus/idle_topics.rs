@@ -2,15 +2,17 @@
 //!
 //! Nothing here sends a notification, so only that poll can wake a feed.
 
+use std::time::Duration;
+
 use coordinator_core::{FeedEvent, GapCause, Start};
 use coordinator_harness::{PgBouncer, Pooling, Postgres, Schema};
 use coordinator_postgres::{Cursors, PostgresBackend, Spill};
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt as _};
-use tokio::time::timeout;
+use tokio::time::{advance, timeout};
 
 use super::kit::{Kit, MODES, bus_of, subscribe, text};
-use crate::postgres::waits::{LONG, until};
+use crate::postgres::waits::{LONG, until, with_time_stopped};
 
 const TOPICS: usize = 40;
 
@@ -109,4 +111,37 @@ async fn only_changed_topics_are_read_on_a_direct_connection() {
 #[tokio::test]
 async fn only_changed_topics_are_read_through_a_pooler() {
     join_all(MODES.map(|it| only_changed_topics_are_read(it, true))).await;
+}
+
+/// P31: the clock stops short of the delay for a quiet topic.
+#[tokio::test]
+async fn a_subscriber_polls_quickly_after_a_message_that_another_one_read() {
+    const NUMBER: &str = "select {schema}.log_number(array(select {schema}.log_topics()))";
+    // With counters, other tests' transactions can't hold back a message.
+    let Some(kit) = Kit::durable(Cursors::Counter) else { return };
+    let pooler = PgBouncer::start(kit.schema.url(), Pooling::Transaction, &[]).await;
+    let Some(pooler) = pooler.unwrap() else { return };
+    let mut config = kit.config.clone().cleanup(false);
+    config.url = pooler.url();
+    let bus = bus_of(PostgresBackend::connect(config).await.unwrap());
+    let client = kit.client().await;
+    let run = async |statements: &str| client.batch_execute(&kit.sql(statements)).await.unwrap();
+    let mut reader = subscribe(&bus, "topic-0", Start::Oldest).await;
+    let mut sharer = subscribe(&bus, "topic-0", Start::Oldest).await;
+
+    with_time_stopped("the subscriber polls", async {
+        advance(Duration::from_secs(4)).await;
+        run(&format!("{}; {NUMBER}", store(1, "shared"))).await;
+        assert_eq!(text(&reader.frame().await), "shared");
+        drop(reader);
+        assert_eq!(text(&sharer.frame().await), "shared");
+
+        // The gap shows that its own next read has found no rows, so it now waits for a poll.
+        run(&format!("{}; {EXPIRE}", store(1, "deleted"))).await;
+        assert!(matches!(sharer.event().await, FeedEvent::Gap(_)));
+        run(&format!("{}; {NUMBER}", store(1, "polled"))).await;
+        advance(Duration::from_millis(200)).await;
+        assert_eq!(text(&sharer.frame().await), "polled");
+    })
+    .await;
 }
