@@ -27,7 +27,7 @@
 //! | Route a request to a key's owner | [`Node::router`] | [`Router`] |
 //! | Broadcast messages and detect missed ones | [`Node::bus`] | [`Bus`], [`Topic`], [`Subscription`] |
 //! | Handle a durable topic on one process, and resume after a handoff | [`OwnedShard::consume`] | [`TopicConsumer`] |
-//! | Divide a topic's messages among shards | [`Bus::sharded`] | [`ShardedTopic`] |
+//! | Divide a topic's messages among shards | [`OwnedShard::consume_sharded`] | [`Bus::sharded`], [`ShardedTopic`] |
 //! | Finish in-flight requests during shutdown | [`Node::hold_drain`] | [`DrainGuard`] |
 //! | Serve a readiness probe | [`Node::health`] | [`Health`] |
 //! | Inspect a group without joining it | [`NodeBuilder::operator`] | [`Operator`] |

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use coordinator_node::{Incoming, Node, ShardConfig, ShardEvent, Start, Topic, memory_store};
+use coordinator_node::{Incoming, Node, ShardConfig, Topic, memory_store};
 
 use crate::support::pass;
 
@@ -29,16 +29,11 @@ async fn welcome(node: &Node) -> anyhow::Result<()> {
     let signups = node.bus().sharded(&SIGNUPS, |email| email.clone()); // returns the message's key
     node.sharding(ShardConfig::new("welcome", 8))
         .run(async move |shard| {
-            let start = shard.load().await?.map_or(Start::Oldest, Start::After);
-            let mut events = shard.subscribe(&signups, start).await?;
-            while let Some(Some(event)) = shard.until_drain(events.next()).await {
-                match &event {
-                    ShardEvent::Message(signup) => println!("welcome, {}", signup.payload),
-                    ShardEvent::Gap(gap) => eprintln!("missed signups: {gap:?}"),
-                    ShardEvent::Malformed(_) | ShardEvent::Progress(_) => {}
-                }
-                if let Some(cursor) = event.cursor() {
-                    shard.save(cursor).await?;
+            let mut signups = shard.consume_sharded(&signups).await?;
+            while let Some(incoming) = signups.next().await? {
+                match incoming {
+                    Incoming::Message(signup) => println!("welcome, {}", signup.payload),
+                    missed => eprintln!("missed signups: {missed:?}"),
                 }
             }
             Ok(())

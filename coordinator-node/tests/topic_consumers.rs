@@ -1,5 +1,7 @@
 //! A shard's topic consumer.
 
+mod sharded;
+
 use std::time::Duration;
 
 use coordinator_memory::MemoryStore;

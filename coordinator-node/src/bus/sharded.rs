@@ -37,12 +37,13 @@ type Split = (Routing, NonZeroU16);
 /// A topic whose messages are divided among shards by key, created by
 /// [`Bus::sharded`](crate::Bus::sharded).
 ///
-/// Shards that subscribe through the same value or its clones share one subscription, so the
-/// process reads each message once instead of once per shard. Each shard receives only its own
-/// keys, in order, from its own position.
+/// Shards that read through the same value or its clones share one subscription, so the process
+/// reads each message once instead of once per shard. Each shard receives only its own keys, in
+/// order, from its own position. Read with
+/// [`OwnedShard::consume_sharded`](crate::OwnedShard::consume_sharded), which saves that position.
 ///
 /// ```
-/// use coordinator_node::{Node, RunError, ShardEvent, Start, Topic};
+/// use coordinator_node::{Incoming, Node, RunError, Topic};
 ///
 /// const SIGNUPS: Topic<String> = Topic::new("signups");
 ///
@@ -50,16 +51,11 @@ type Split = (Routing, NonZeroU16);
 ///     let signups = node.bus().sharded(&SIGNUPS, |email| email.clone());
 ///     node.sharding("welcome")
 ///         .run(async move |shard| {
-///             let start = shard.load().await?.map_or(Start::Oldest, Start::After);
-///             let mut events = shard.subscribe(&signups, start).await?;
-///             while let Some(Some(event)) = shard.until_drain(events.next()).await {
-///                 match &event {
-///                     ShardEvent::Message(signup) => println!("welcome, {}", signup.payload),
-///                     ShardEvent::Gap(gap) => eprintln!("missed signups: {gap:?}"),
-///                     ShardEvent::Malformed(_) | ShardEvent::Progress(_) => {}
-///                 }
-///                 if let Some(cursor) = event.cursor() {
-///                     shard.save(cursor).await?;
+///             let mut signups = shard.consume_sharded(&signups).await?;
+///             while let Some(incoming) = signups.next().await? {
+///                 match incoming {
+///                     Incoming::Message(signup) => println!("welcome, {}", signup.payload),
+///                     missed => eprintln!("missed signups: {missed:?}"),
 ///                 }
 ///             }
 ///             Ok(())
@@ -73,10 +69,11 @@ type Split = (Routing, NonZeroU16);
 /// buffer reads from the log until it catches up with the others. A shard that falls a full buffer
 /// behind delays the others for up to a second, and then does the same. Neither loses messages.
 ///
-/// Shards that start at [`Start::Now`] are never waited for. Their buffer holds as many messages as
-/// fit in 16 MiB, where each one counts as its payload plus 128 bytes. A shard that falls a full
-/// buffer behind receives a [`GapCause::Slow`](crate::GapCause::Slow) gap. This is the only start
-/// that a best-effort bus supports.
+/// Shards that [subscribe](crate::OwnedShard::subscribe) at [`Start::Now`] are never waited for.
+/// Their buffer holds as many messages as fit in 16 MiB, where each one counts as its payload plus
+/// 128 bytes. A shard that falls a full buffer behind receives a
+/// [`GapCause::Slow`](crate::GapCause::Slow) gap. This is the only start that a best-effort bus
+/// supports.
 pub struct ShardedTopic<T> {
     bus: Result<Arc<Inner>, Missing>,
     topic: Topic<T>,
@@ -103,14 +100,18 @@ impl<T: Payload> ShardedTopic<T> {
         }
     }
 
-    /// Sets how often a shard receives [`ShardEvent::Progress`] while only other shards have
-    /// messages. The default is 10 seconds. Call this before cloning, because the result doesn't
-    /// share subscriptions with earlier clones.
+    /// Sets how often a shard's position advances while only other shards have messages. A consumer
+    /// saves it, and a subscription yields [`ShardEvent::Progress`]. The default is 10 seconds. Call
+    /// this before cloning, because the result doesn't share subscriptions with earlier clones.
     #[must_use]
     pub fn progress_every(mut self, interval: Duration) -> Self {
         self.progress_every = interval;
         self.splits = Arc::default();
         self
+    }
+
+    pub(crate) fn topic(&self) -> &Topic<T> {
+        &self.topic
     }
 
     pub(crate) async fn subscribe(

@@ -1,6 +1,7 @@
-//! Consumes a durable topic on one shard, and keeps the cursor in its checkpoint (U26).
+//! Consumes a durable topic, and keeps the cursor in the shard's checkpoint (U26).
 
 mod position;
+mod source;
 
 use std::fmt;
 use std::num::NonZeroU16;
@@ -13,11 +14,13 @@ use tracing::warn;
 
 use super::guard::OwnedShard;
 use super::keyspace::ConsumedTopic;
-use crate::bus::{Incoming, Subscription};
+use crate::bus::{Incoming, ShardedTopic};
 use crate::errors::SaveError;
 use position::{Format, Position};
+use source::{Item, Reader, Source};
 
-/// Reads a durable topic and saves its own position, created by [`OwnedShard::consume`].
+/// Reads a durable topic and saves its own position, created by [`OwnedShard::consume`] or
+/// [`OwnedShard::consume_sharded`].
 ///
 /// Each call to [`next`](Self::next) declares that the previous item has been handled, so finish
 /// with one item before you ask for another. If you leave the loop early, whether by `?`, `break` or
@@ -51,7 +54,7 @@ use position::{Format, Position};
 #[must_use = "does nothing unless you call `next`"]
 pub struct TopicConsumer<'a, T> {
     shard: &'a OwnedShard,
-    subscription: Subscription<T>,
+    reader: Reader<T>,
     position: Position,
 }
 
@@ -60,7 +63,7 @@ impl OwnedShard {
     /// message if there is none. See [`TopicConsumer`] for an example. Cancel safe.
     ///
     /// The consumer owns the checkpoint, so don't save anything else in it. To divide a topic among
-    /// several shards, use [`Bus::sharded`](crate::Bus::sharded) instead.
+    /// several shards, use [`consume_sharded`](Self::consume_sharded) instead.
     ///
     /// # Errors
     /// Fails if the keyspace has more than one shard, the bus isn't durable, the checkpoint isn't a
@@ -69,7 +72,25 @@ impl OwnedShard {
         &self,
         topic: &Topic<T>,
     ) -> Result<TopicConsumer<'_, T>, ConsumeError> {
-        TopicConsumer::open(self, topic, Format::Text).await
+        TopicConsumer::open(self, Source::Whole(topic), Format::Text).await
+    }
+
+    /// Like [`consume`](Self::consume), but only receives the messages whose keys belong to this
+    /// shard, so the keyspace can have any number of shards. See [`ShardedTopic`] for an example.
+    /// Cancel safe.
+    ///
+    /// The position also advances while only other shards have messages, so it doesn't expire. A
+    /// message that can't be decoded has no key, so every shard receives it as
+    /// [`Malformed`](Incoming::Malformed).
+    ///
+    /// # Errors
+    /// Fails if the bus isn't durable, the checkpoint isn't a cursor of this bus, or this shard
+    /// already consumes another topic.
+    pub async fn consume_sharded<T: Payload>(
+        &self,
+        topic: &ShardedTopic<T>,
+    ) -> Result<TopicConsumer<'_, T>, ConsumeError> {
+        TopicConsumer::open(self, Source::Sharded(topic), Format::Text).await
     }
 }
 
@@ -79,21 +100,21 @@ pub async fn consume_with_json_checkpoint<'a, T: Payload>(
     shard: &'a OwnedShard,
     topic: &Topic<T>,
 ) -> Result<TopicConsumer<'a, T>, ConsumeError> {
-    TopicConsumer::open(shard, topic, Format::JsonString).await
+    TopicConsumer::open(shard, Source::Whole(topic), Format::JsonString).await
 }
 
 impl<'a, T: Payload> TopicConsumer<'a, T> {
     async fn open(
         shard: &'a OwnedShard,
-        topic: &Topic<T>,
+        source: Source<'_, T>,
         format: Format,
     ) -> Result<Self, ConsumeError> {
-        check(shard, topic.untyped())?;
+        check(shard, &source)?;
         let served = &shard.lease.served;
         let position = Position::load(shard, format).await?;
         let start = position.start(&served.keyspace);
-        let subscribe = |start| served.bus.subscribe(topic).start(start);
-        let subscription = match (subscribe(start.clone()).await, start) {
+        let subscribe = |start| source.subscribe(shard, start);
+        let reader = match (subscribe(start.clone()).await, start) {
             (Err(BusError::Rejected { source, .. }), Start::After(cursor)) => {
                 // Only blame the checkpoint if the bus accepts the subscription without it.
                 drop(subscribe(Start::Oldest).await?);
@@ -102,7 +123,7 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
             }
             (subscribed, _) => subscribed?,
         };
-        Ok(Self { shard, subscription, position })
+        Ok(Self { shard, reader, position })
     }
 
     /// Saves the position of the previous item, and then waits for the next one. Returns `None` when
@@ -116,21 +137,29 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
     /// Returns [`ConsumeError::Lost`] if this member no longer owns the shard. While the store is
     /// unavailable, this delivers nothing and retries the save, as [`OwnedShard::save`] does.
     pub async fn next(&mut self) -> Result<Option<Incoming<T>>, ConsumeError> {
-        self.save().await?;
-        let Some(Some(incoming)) = self.shard.until_drain(self.subscription.next()).await else {
-            self.shard.state().lease()?;
-            return Ok(None);
+        let incoming = loop {
+            self.save().await?;
+            match self.shard.until_drain(self.reader.next()).await.flatten() {
+                Some(Item::Incoming(incoming)) => break incoming,
+                Some(Item::Progress(cursor)) => self.position.advance(cursor),
+                None => {
+                    self.shard.state().lease()?;
+                    return Ok(None);
+                }
+            }
         };
+        let shard = self.shard.id();
         let keyspace = &self.shard.lease.served.keyspace;
         let cursor = match &incoming {
             Incoming::Message(message) => message.cursor.clone(),
             Incoming::Malformed(bad) => {
-                warn!(%keyspace, error = %bad.error, "topic consumer cannot decode a message");
+                warn!(%keyspace, %shard, cursor = bad.cursor.as_ref().map(Cursor::as_str),
+                    error = %bad.error, "topic consumer cannot decode a message");
                 bad.cursor.clone()
             }
             // The end of a gap's range isn't safe to save, because messages can remain below it (U14).
             Incoming::Gap(gap) => {
-                warn!(%keyspace, cause = %gap.cause, missing = gap.missing,
+                warn!(%keyspace, %shard, cause = %gap.cause, missing = gap.missing,
                     "topic consumer may have missed messages");
                 None
             }
@@ -152,31 +181,32 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
 impl<T> fmt::Debug for TopicConsumer<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TopicConsumer")
-            .field("subscription", &self.subscription)
+            .field("subscription", &self.reader)
             .field("position", &self.position)
             .finish_non_exhaustive()
     }
 }
 
-/// Checks that the shard's checkpoint can hold a position in `topic`, and reserves it for that.
-fn check(shard: &OwnedShard, topic: Topic) -> Result<(), ConsumeError> {
+/// Checks that the shard's checkpoint can hold a position in `source`, and reserves it for that.
+fn check<T: Payload>(shard: &OwnedShard, source: &Source<'_, T>) -> Result<(), ConsumeError> {
+    let topic = source.topic();
     let lease = &shard.lease;
     let keyspace = lease.served.keyspace.clone();
-    if lease.count.get() > 1 {
+    if matches!(source, Source::Whole(_)) && lease.count.get() > 1 {
         return Err(ConsumeError::SeveralShards { keyspace, count: lease.count });
     }
     if topic.is_channel() || !lease.served.bus.is_durable() {
         return Err(ConsumeError::NotDurable { topic });
     }
     topic.check().map_err(|bad| BusError::rejected("subscribe to", &topic, bad))?;
-    let first = &lease.consumed_topic.get_or_init(|| ConsumedTopic::new(topic.clone())).topic;
-    if *first != topic {
-        return Err(ConsumeError::SecondTopic { keyspace, first: first.clone() });
+    let consumed = lease.consumed_topic.get_or_init(|| ConsumedTopic::new(topic.clone()));
+    if consumed.topic != topic {
+        return Err(ConsumeError::SecondTopic { keyspace, first: consumed.topic.clone() });
     }
     Ok(())
 }
 
-/// An error from [`OwnedShard::consume`] or its [`TopicConsumer`].
+/// An error from starting or reading a [`TopicConsumer`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConsumeError {

@@ -111,8 +111,10 @@ macro_rules! guard {
         }
 
         impl $guard {
-            /// Subscribes to the messages of `topic` whose keys belong to this shard. See
-            /// [`ShardedTopic`] for an example. Cancel safe.
+            /// Subscribes to the messages of `topic` whose keys belong to this shard. Cancel safe.
+            ///
+            /// This leaves the position to you, and checks nothing about it. To resume a durable
+            /// topic from the shard's checkpoint, use [`OwnedShard::consume_sharded`] instead.
             ///
             /// The subscription doesn't end with the lease, so wait for its events with
             /// [`Self::until_drain`].

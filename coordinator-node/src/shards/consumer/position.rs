@@ -78,6 +78,11 @@ impl Position {
         self.current = cursor.map_or(Current::Done, Current::Handling);
     }
 
+    /// Moves past messages that belong to other shards.
+    pub(super) fn advance(&mut self, cursor: Cursor) {
+        self.current = Current::Saving(cursor);
+    }
+
     /// Saves the cursor of the last item, which has been handled. Cancel safe.
     pub(super) async fn save(&mut self, shard: &OwnedShard) -> Result<(), SaveError> {
         let (Current::Handling(cursor) | Current::Saving(cursor)) = &self.current else {
