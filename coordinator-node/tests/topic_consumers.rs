@@ -1,5 +1,6 @@
 //! A shard's topic consumer.
 
+mod poison;
 mod sharded;
 
 use std::time::Duration;

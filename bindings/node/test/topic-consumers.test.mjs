@@ -1,9 +1,13 @@
 // A shard's topic consumer. The Rust tests cover the protocol itself.
 import assert from 'node:assert/strict'
+import { exec } from 'node:child_process'
+import { dirname } from 'node:path'
+import { promisify } from 'node:util'
 
 import { loseLease } from 'coordinator-fleet/testing'
 
-import { firstResult, gate, next, test, until } from './support/harness.mjs'
+import { firstResult, gate, next, setting, test, until } from './support/harness.mjs'
+import { REDIS, useRedis } from './support/stores.mjs'
 
 const durable = t => t.connect({ url: `${t.url}?durable=true` })
 const onShard = (node, work, count = 1) =>
@@ -108,4 +112,21 @@ test('a bus that is not durable is invalid', async t => {
 test('a keyspace with several shards is invalid', async t => {
   const invalid = { code: 'COORDINATOR_INVALID', message: /a count of 1/ }
   await assert.rejects(onShard(await durable(t), first, 2), invalid)
+})
+
+test('the logged command skips a message that always fails', REDIS, async t => {
+  await useRedis(t)
+  const url = `${t.url}&durable=true`
+  const node = await t.connect({ url })
+  const seen = []
+  await publish(node, 'bad', '1')
+  node.shards('shipping', { count: 1 }, async shard => {
+    for await (const message of shard.consume('orders')) seen.push(JSON.parse(message.text))
+  })
+  const [, command] = /run `(.*)`/.exec(await t.logged(/of topic `orders` keeps failing/))
+  const env = { PATH: dirname(setting('CLI')), COORDINATOR_URL: url }
+  await promisify(exec)(command, { env })
+  await until(() => seen.length > 0)
+  assert.deepEqual(seen, [1])
+  await assert.rejects(promisify(exec)(command, { env }), /its position has moved/)
 })

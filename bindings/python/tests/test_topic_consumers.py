@@ -1,14 +1,18 @@
 """A shard's topic consumer. The Rust tests cover the protocol itself."""
 
 import asyncio
+import json
+import os
 import queue
+import re
+import subprocess
 import threading
 
 import pytest
 
 from coordinator_fleet import Invalid, LeaseLost, connect, sync
 from coordinator_fleet.testing import Sandbox
-from support import DEADLINE, on, soon
+from support import DEADLINE, block_until, on, setting, soon
 
 
 def durable(url):
@@ -189,3 +193,36 @@ def test_an_unsafe_setup_is_invalid(url, is_durable, count, checkpoint, advice):
         error = on_shard(node, work, count)
     assert isinstance(error, Invalid)
     assert advice in str(error)
+
+
+@on("postgres", "redis")
+def test_the_logged_command_skips_a_message_that_always_fails(url, caplog):
+    def run(command):
+        env = {"PATH": os.path.dirname(setting("CLI")), "COORDINATOR_URL": durable(url)}
+        options = {"env": env, "capture_output": True, "text": True, "timeout": DEADLINE}
+        return subprocess.run(command, shell=True, check=False, **options)
+
+    def advice():
+        return re.search(r"message (\S+) of .* run `(.*)`", caplog.text)
+
+    seen = queue.Queue()
+    with sync.Node(durable(url), group="Ann's shop") as node:
+        for text in ["1", "bad", "2"]:
+            node.publish("orders", text)
+
+        @node.shards("shipping", count=1)
+        def consume(shard):
+            for message in shard.consume("orders"):
+                seen.put(int(message.text))
+
+        block_until(advice)
+        cursor, command = advice().groups()
+        tail = run("""coordinator bus tail orders --group "Ann's shop" --oldest --json -n 3""")
+        texts = {it["cursor"]: it["text"] for it in map(json.loads, tail.stdout.splitlines())}
+        assert texts[cursor] == "bad"
+
+        assert run(command).returncode == 0
+        assert [seen.get(timeout=DEADLINE) for _ in range(2)] == [1, 2]
+        repeated = run(command)
+        assert repeated.returncode == 1
+        assert "its position has moved" in repeated.stderr

@@ -26,12 +26,17 @@ impl Logs {
     }
 
     /// Counts the lines that contain all of `texts`.
-    #[expect(clippy::unused_self, reason = "proves that capturing has begun")]
     pub(crate) fn count(&self, texts: &[&str]) -> usize {
+        self.lines(texts).len()
+    }
+
+    /// Returns the lines that contain all of `texts`.
+    #[expect(clippy::unused_self, reason = "proves that capturing has begun")]
+    pub(crate) fn lines(&self, texts: &[&str]) -> Vec<String> {
         CAPTURED.with_borrow(|log| {
             let lines = log.iter().flat_map(|log| log.lines());
             let matching = lines.filter(|line| texts.iter().all(|text| line.contains(text)));
-            matching.count()
+            matching.map(str::to_owned).collect()
         })
     }
 }
