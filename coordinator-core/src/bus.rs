@@ -370,6 +370,14 @@ pub trait ClusterBus: Send + Sync + 'static {
         let _ = prefix;
         Ok(None)
     }
+
+    /// Returns when the message at a single topic's `cursor` was stored, in Unix milliseconds on the
+    /// store's clock, if the bus can tell without a request. Not part of the public API.
+    #[doc(hidden)]
+    fn __stored_at(&self, cursor: &Cursor) -> Option<u64> {
+        let _ = cursor;
+        None
+    }
 }
 
 /// A raw subscription to a bus. The node adds gap detection on top of it.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use coordinator_backend_kit::{StoreError, check_batch, check_topic};
 use coordinator_core::{
-    BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Start, Topic, async_trait,
+    BusError, Capabilities, ClusterBus, Cursor, Feed, FeedEvent, Frame, Start, Topic, async_trait,
 };
 use tokio::time::{Instant, sleep_until};
 
@@ -14,7 +14,7 @@ use crate::connection::Connection;
 use crate::faults::{Failure, Faults};
 use crate::feed_queue::FeedQueue;
 use crate::link_state::LinkState;
-use crate::log_reader::{BadCursor, LogReader};
+use crate::log_reader::{BadCursor, LogReader, message_number};
 use crate::process::PauseSwitch;
 use crate::server::Server;
 
@@ -87,6 +87,10 @@ impl ClusterBus for Connection {
             fetched: VecDeque::new(),
             arrival: Instant::now(),
         }))
+    }
+
+    fn __stored_at(&self, cursor: &Cursor) -> Option<u64> {
+        self.server.state.lock().stored_at(message_number(cursor)?)
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -11,8 +11,8 @@ pub(crate) struct Log {
     /// The number of the latest message, even if it has been deleted or lost.
     pub(crate) last_number: u64,
     topics: BTreeMap<Topic, TopicLog>,
-    /// The time and topic of every retained message, oldest first.
-    arrivals: VecDeque<(Duration, Topic)>,
+    /// The number, time and topic of every retained message, oldest first.
+    arrivals: VecDeque<(u64, Duration, Topic)>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -37,12 +37,18 @@ impl Log {
         }
         self.last_number += 1;
         topic.messages.push_back((self.last_number, frame.clone()));
-        self.arrivals.push_back((now, frame.topic.clone()));
+        self.arrivals.push_back((self.last_number, now, frame.topic.clone()));
+    }
+
+    /// Returns when a retained message was stored.
+    pub(crate) fn arrival(&self, number: u64) -> Option<Duration> {
+        let index = self.arrivals.binary_search_by_key(&number, |(number, ..)| *number).ok()?;
+        self.arrivals.get(index).map(|(_, at, _)| *at)
     }
 
     /// Deletes the messages that were stored at or before `cutoff`, in order (U14).
     pub(crate) fn delete_until(&mut self, cutoff: Duration) {
-        while let Some((_, name)) = self.arrivals.pop_front_if(|(at, _)| *at <= cutoff) {
+        while let Some((.., name)) = self.arrivals.pop_front_if(|(_, at, _)| *at <= cutoff) {
             if let Some(topic) = self.topics.get_mut(&name)
                 && let Some((number, _)) = topic.messages.pop_front()
             {

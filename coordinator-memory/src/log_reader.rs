@@ -97,6 +97,10 @@ impl LogReader {
     }
 }
 
+pub(crate) fn message_number(cursor: &Cursor) -> Option<u64> {
+    Some(Position::parse(cursor)?.number)
+}
+
 impl Position {
     fn parse(cursor: &Cursor) -> Option<Self> {
         let (store, rest) = cursor.as_str().strip_prefix("memory-")?.split_once('-')?;

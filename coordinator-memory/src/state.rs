@@ -150,6 +150,12 @@ impl State {
         self.data.log.append(frame, now);
     }
 
+    /// Returns the date on which a retained message was stored, in Unix milliseconds.
+    pub(crate) fn stored_at(&self, number: u64) -> Option<u64> {
+        let age = self.log_time().saturating_sub(self.data.log.arrival(number)?);
+        Some(millis(Moment::since_origin(self.date().as_duration().saturating_sub(age))))
+    }
+
     /// Deletes the durable messages that are older than `retention`. As with leases, requests
     /// trigger this.
     pub(crate) fn sweep_log(&mut self, retention: Duration) {

@@ -69,6 +69,7 @@ metrics! {
     DRAIN_SECONDS = "coordinator_drain_seconds", Histogram, ["keyspace"], "Time for shard work to stop.";
     SHARD_RESTARTS = "coordinator_shard_restarts_total", Counter, ["keyspace"], "Shard restarts after an error or panic.";
     CHECKPOINTS = "coordinator_checkpoints_total", Counter, ["keyspace", "operation", "outcome"], "Checkpoint loads and saves.";
+    TOPIC_LAG = "coordinator_topic_lag_seconds", Gauge, ["keyspace"], "How long the oldest unhandled message of this node's topic consumers has waited.";
     TABLE_IDS_BEHIND = "coordinator_table_ids_behind", Gauge, ["keyspace"], "A consumed table's highest ID, minus the lowest position of this node's shards.";
     TABLE_HELD_BACK = "coordinator_table_held_back_seconds", Gauge, ["keyspace"], "How long a consumed table has had rows that can't be read yet.";
     PLANNING = "coordinator_planning", Gauge, ["keyspace"], "1 while this node is the planner.";

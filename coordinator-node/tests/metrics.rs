@@ -151,8 +151,9 @@ async fn every_metric_is_recorded_with_its_declared_labels() {
     let mut seen = Seen::default();
     exercise_all(&MemoryStore::new(), || seen.sample(&snapshotter)).await;
 
-    // Only Postgres has tables, so its own tests check those gauges.
-    for metric in METRICS.iter().filter(|it| !it.name.starts_with("coordinator_table_")) {
+    // The consumers' own tests check their gauges.
+    let is_consumers = |name: &str| name.contains("_table_") || name.contains("_topic_");
+    for metric in METRICS.iter().filter(|it| !is_consumers(it.name)) {
         assert!(seen.moved.contains(metric.name), "{} was never updated", metric.name);
         let declared: BTreeSet<String> = metric.labels.iter().map(ToString::to_string).collect();
         assert_eq!(seen.labels[metric.name], declared, "wrong labels for {}", metric.name);

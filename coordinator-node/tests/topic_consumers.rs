@@ -1,5 +1,6 @@
 //! A shard's topic consumer.
 
+mod lag;
 mod poison;
 mod sharded;
 

@@ -15,8 +15,8 @@ use std::time::Duration;
 use coordinator_backend_kit::__private::RuntimeShutdown;
 use coordinator_backend_kit::{SubscriberQueue, check_batch, check_topic, lenient_timeout};
 use coordinator_core::{
-    BusError, Capabilities, ClusterBus, ErrorKind, Feed, FeedEvent, Frame, FrameKind, Start, Topic,
-    async_trait,
+    BusError, Capabilities, ClusterBus, Cursor, ErrorKind, Feed, FeedEvent, Frame, FrameKind,
+    Start, Topic, async_trait,
 };
 use futures_util::future::BoxFuture;
 
@@ -273,6 +273,10 @@ impl ClusterBus for PostgresBus {
             self.open_best_effort_feed(topics).await.map_err(failed)?
         };
         Ok(self.shutdown.guard_feed(feed))
+    }
+
+    fn __stored_at(&self, cursor: &Cursor) -> Option<u64> {
+        log::stored_at(cursor)
     }
 
     fn capabilities(&self) -> Capabilities {

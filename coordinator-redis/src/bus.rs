@@ -20,7 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use coordinator_backend_kit::{DialOnce, StoreError, check_topic};
 use coordinator_core::{
-    BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Start, Topic, async_trait,
+    BusError, Capabilities, ClusterBus, Cursor, Feed, FeedEvent, Frame, Start, Topic, async_trait,
 };
 
 use crate::connections::Connections;
@@ -154,6 +154,10 @@ impl ClusterBus for RedisBus {
             .await
             .map_err(|error| error.into_bus_error("list", prefix))?;
         Ok(Some(keys.iter().filter_map(|key| Names::topic_of_log(key)).map(Topic::named).collect()))
+    }
+
+    fn __stored_at(&self, cursor: &Cursor) -> Option<u64> {
+        log::stored_at(cursor)
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -7,6 +7,7 @@ import queue
 import re
 import subprocess
 import threading
+import time
 
 import pytest
 
@@ -226,3 +227,29 @@ def test_the_logged_command_skips_a_message_that_always_fails(url, caplog):
         repeated = run(command)
         assert repeated.returncode == 1
         assert "its position has moved" in repeated.stderr
+
+
+@on("postgres", "redis")
+def test_the_lag_of_a_hung_handler_counts_from_publication(url):
+    def lag():
+        found = re.search(r"^coordinator_topic_lag_seconds\S* (\S+)", node.metrics(), re.MULTILINE)
+        return float(found[1]) if found else 0
+
+    release = threading.Event()
+    with sync.Node(durable(url), group="test", metrics=True) as node:
+        node.start()
+        before_publishing = time.monotonic()
+        node.publish("orders", "1")
+        time.sleep(2)  # This is the wait that the gauge must include.
+
+        @node.shards("shipping", count=1)
+        def consume(shard):
+            for _ in shard.consume("orders"):
+                release.wait()
+
+        try:
+            block_until(lag)
+            assert 2 <= lag() <= time.monotonic() - before_publishing + 1
+        finally:
+            release.set()
+        block_until(lambda: lag() == 0)

@@ -5,6 +5,7 @@ mod source;
 
 use std::fmt;
 use std::num::NonZeroU16;
+use std::sync::Arc;
 
 use coordinator_core::__private::excerpt;
 use coordinator_core::{
@@ -109,9 +110,9 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
         source: Source<'_, T>,
         format: Format,
     ) -> Result<Self, ConsumeError> {
-        check(shard, &source)?;
+        let consumed = check(shard, &source)?;
         let served = &shard.lease.served;
-        let position = Position::load(shard, format).await?;
+        let position = Position::load(shard, consumed, format).await?;
         let start = position.start(&served.keyspace);
         let subscribe = |start| source.subscribe(shard, start);
         let reader = match (subscribe(start.clone()).await, start) {
@@ -139,6 +140,7 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
     pub async fn next(&mut self) -> Result<Option<Incoming<T>>, ConsumeError> {
         let incoming = loop {
             self.save().await?;
+            self.position.awaiting(self.shard);
             match self.shard.until_drain(self.reader.next()).await.flatten() {
                 Some(Item::Incoming(incoming)) => break incoming,
                 Some(Item::Progress(cursor)) => self.position.advance(cursor),
@@ -164,7 +166,7 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
                 None
             }
         };
-        self.position.delivered(cursor);
+        self.position.delivered(self.shard, cursor);
         Ok(Some(incoming))
     }
 
@@ -188,7 +190,10 @@ impl<T> fmt::Debug for TopicConsumer<'_, T> {
 }
 
 /// Checks that the shard's checkpoint can hold a position in `source`, and reserves it for that.
-fn check<T: Payload>(shard: &OwnedShard, source: &Source<'_, T>) -> Result<(), ConsumeError> {
+fn check<T: Payload>(
+    shard: &OwnedShard,
+    source: &Source<'_, T>,
+) -> Result<Arc<ConsumedTopic>, ConsumeError> {
     let topic = source.topic();
     let lease = &shard.lease;
     let keyspace = lease.served.keyspace.clone();
@@ -199,11 +204,11 @@ fn check<T: Payload>(shard: &OwnedShard, source: &Source<'_, T>) -> Result<(), C
         return Err(ConsumeError::NotDurable { topic });
     }
     topic.check().map_err(|bad| BusError::rejected("subscribe to", &topic, bad))?;
-    let consumed = lease.consumed_topic.get_or_init(|| ConsumedTopic::new(topic.clone()));
+    let consumed = lease.reserve_for(&topic);
     if consumed.topic != topic {
         return Err(ConsumeError::SecondTopic { keyspace, first: consumed.topic.clone() });
     }
-    Ok(())
+    Ok(consumed.clone())
 }
 
 /// An error from starting or reading a [`TopicConsumer`].

@@ -10,6 +10,7 @@ mod service;
 mod shard_lease;
 #[cfg(feature = "postgres")]
 mod table_readers;
+mod topic_lag;
 
 pub use config::{DEFAULT_SHARDS, OnError, ShardConfig};
 pub(crate) use consumed_topic::ConsumedTopic;

@@ -27,6 +27,7 @@ use crate::pool::Pool;
 use crate::store_error::{StoreError, milliseconds, unsigned};
 use batch::{Floors, parse_xid};
 use cursor::LogIdentity;
+pub(super) use cursor::stored_at;
 pub(super) use feed::LogFeed;
 use poller::Poller;
 use position::LogTopics;

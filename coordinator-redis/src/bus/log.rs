@@ -22,6 +22,7 @@ use crate::names::Tag;
 use crate::reply::{Value, or_empty, part};
 use crate::script::{Script, script};
 pub(super) use feed::LogFeed;
+pub(super) use position::stored_at;
 use position::{EntryId, LogPosition};
 use rotation::Rotation;
 pub(super) use stream_inbox::LogRouter;

@@ -10,9 +10,9 @@ use std::time::Duration;
 use coordinator_core::__private::{NextChange, STORE_KEY};
 use coordinator_core::{
     Acquisition, AssignmentError, AssignmentStore, BusError, Capabilities, Checkpoint,
-    CheckpointError, CheckpointKeyspaces, CheckpointStore, Claim, ClusterBus, Epoch, Eviction,
-    Feed, FeedEvent, FencingToken, Frame, Group, Guarantees, Heartbeat, HeartbeatOutcome, Holder,
-    Incarnation, Join, Joined, Key, Keyspace, Leave, Load, LockBackend, LockCapabilities,
+    CheckpointError, CheckpointKeyspaces, CheckpointStore, Claim, ClusterBus, Cursor, Epoch,
+    Eviction, Feed, FeedEvent, FencingToken, Frame, Group, Guarantees, Heartbeat, HeartbeatOutcome,
+    Holder, Incarnation, Join, Joined, Key, Keyspace, Leave, Load, LockBackend, LockCapabilities,
     LockError, MemberId, MembershipError, MembershipStore, MemoryId, PlannerFence, Release,
     Renewal, Save, ShardId, Snapshot, Start, StoreChange, StoreId, StoreStatus, StoreTime,
     StoredCheckpoint, StoredDocument, Swap, Swapped, Topic, Versions, async_trait,
@@ -271,6 +271,7 @@ forward! {
         }
         properties {
             capabilities as bus_capabilities() -> Capabilities;
+            __stored_at as stored_at(cursor: &Cursor) -> Option<u64>;
         }
     }
 }

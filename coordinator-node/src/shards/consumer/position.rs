@@ -1,5 +1,6 @@
 //! A consumer's position: the cursor in the checkpoint, and the one that follows it (U26).
 
+use std::fmt;
 use std::sync::{Arc, Weak};
 
 use coordinator_core::__private::excerpt;
@@ -8,7 +9,7 @@ use tracing::warn;
 
 use crate::errors::SaveError;
 use crate::shards::guard::OwnedShard;
-use crate::shards::keyspace::ShardLease;
+use crate::shards::keyspace::{ConsumedTopic, ShardLease};
 use crate::shards::poison::FailedEvent;
 
 /// How a cursor is written. Each language keeps the form that its own `load` returns as a cursor, so
@@ -30,30 +31,35 @@ impl Format {
 
 /// Dropping this while a message is being handled counts as a failure of that message. It doesn't
 /// borrow the shard, so that an application can drop the shard before its consumer.
-#[derive(Debug)]
 pub(super) struct Position {
     lease: Weak<ShardLease>,
+    consumed: Arc<ConsumedTopic>,
     format: Format,
     /// The checkpoint, exactly as stored.
     stored: Option<String>,
     current: Current,
 }
 
-/// The state of the item that the consumer last returned.
+/// The state of the item that the consumer last read.
 #[derive(Debug)]
 enum Current {
-    /// It has been saved, or has no cursor.
     Done,
-    Handling(Cursor),
+    /// The work has it. A gap or a message that isn't stored has no cursor.
+    Handling(Option<Cursor>),
     /// It has been handled, but the store hasn't confirmed the save.
     Saving(Cursor),
 }
 
 impl Position {
-    pub(super) async fn load(shard: &OwnedShard, format: Format) -> Result<Self, SaveError> {
+    pub(super) async fn load(
+        shard: &OwnedShard,
+        consumed: Arc<ConsumedTopic>,
+        format: Format,
+    ) -> Result<Self, SaveError> {
         shard.lease.mark_consumer();
         let stored = shard.load().await?;
-        Ok(Self { lease: Arc::downgrade(&shard.lease), format, stored, current: Current::Done })
+        let lease = Arc::downgrade(&shard.lease);
+        Ok(Self { lease, consumed, format, stored, current: Current::Done })
     }
 
     /// Interprets the checkpoint in either [`Format`].
@@ -73,9 +79,17 @@ impl Position {
         }
     }
 
+    /// Records that the consumer is waiting for an item.
+    pub(super) fn awaiting(&self, shard: &OwnedShard) {
+        self.consumed.awaiting(shard.lease.served.context.now());
+    }
+
     /// Records that the work has been given an item.
-    pub(super) fn delivered(&mut self, cursor: Option<Cursor>) {
-        self.current = cursor.map_or(Current::Done, Current::Handling);
+    pub(super) fn delivered(&mut self, shard: &OwnedShard, cursor: Option<Cursor>) {
+        let served = &shard.lease.served;
+        self.consumed.delivered(cursor.as_ref(), served.context.now());
+        served.topic_lag.wake();
+        self.current = Current::Handling(cursor);
     }
 
     /// Moves past messages that belong to other shards.
@@ -85,13 +99,18 @@ impl Position {
 
     /// Saves the cursor of the last item, which has been handled. Cancel safe.
     pub(super) async fn save(&mut self, shard: &OwnedShard) -> Result<(), SaveError> {
-        let (Current::Handling(cursor) | Current::Saving(cursor)) = &self.current else {
-            return Ok(());
+        let cursor = match &self.current {
+            Current::Done => return Ok(()),
+            Current::Handling(cursor) => cursor.clone(),
+            Current::Saving(cursor) => Some(cursor.clone()),
         };
-        let text = self.format.write(cursor);
-        self.current = Current::Saving(cursor.clone());
-        shard.save(&text).await?;
-        self.stored = Some(text);
+        if let Some(cursor) = &cursor {
+            let text = self.format.write(cursor);
+            self.current = Current::Saving(cursor.clone());
+            shard.save(&text).await?;
+            self.stored = Some(text);
+        }
+        self.consumed.handled(cursor.as_ref());
         self.current = Current::Done;
         Ok(())
     }
@@ -99,19 +118,27 @@ impl Position {
 
 impl Drop for Position {
     fn drop(&mut self) {
-        if let Current::Handling(cursor) = &self.current
+        if let Current::Handling(Some(cursor)) = &self.current
             && let Some(lease) = self.lease.upgrade()
             && lease.state.lease().is_ok()
-            && let Some(consumed) = lease.consumed_topic.get()
         {
-            let topic = excerpt(consumed.topic.name());
+            let topic = excerpt(self.consumed.topic.name());
             let event = FailedEvent {
                 name: &format!("message {cursor} of topic `{topic}`"),
-                failures: consumed.failed(cursor),
+                failures: self.consumed.failed(),
                 position: self.stored.as_deref(),
                 skip_to: &self.format.write(cursor),
             };
             event.log_if_repeated(&lease);
         }
+    }
+}
+
+impl fmt::Debug for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Position")
+            .field("stored", &self.stored)
+            .field("current", &self.current)
+            .finish_non_exhaustive()
     }
 }

@@ -14,6 +14,7 @@ use super::checkpoint_reads::CheckpointReads;
 use super::shard_lease::{GrantId, ShardLease};
 #[cfg(feature = "postgres")]
 use super::table_readers::TableReaders;
+use super::topic_lag::TopicLag;
 use crate::bus::Bus;
 use crate::members::Membership;
 use crate::runtime::context::Context;
@@ -53,6 +54,7 @@ pub(crate) struct ServedKeyspace {
     pub(crate) checkpoint_reads: CheckpointReads,
     #[cfg(feature = "postgres")]
     pub(crate) table_readers: Arc<TableReaders>,
+    pub(crate) topic_lag: Arc<TopicLag>,
     /// Set from the time a service starts validating until it is dropped.
     reserved: Mutex<bool>,
     commands: Mutex<PendingCommands>,
@@ -110,6 +112,7 @@ impl ServedKeyspace {
             checkpoint_reads: CheckpointReads::default(),
             #[cfg(feature = "postgres")]
             table_readers: TableReaders::new(&context, &keyspace),
+            topic_lag: TopicLag::new(&context, &keyspace),
             context,
             membership,
             bus,

@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use coordinator_core::__private::item_checkpoint;
 use coordinator_core::{
-    Backend, Epoch, FencingToken, Incarnation, Key, Keyspace, Layout, Lease, Routing, ShardId, Work,
+    Backend, Epoch, FencingToken, Incarnation, Key, Keyspace, Layout, Lease, Routing, ShardId,
+    Topic, Work,
 };
 use tracing::info;
 
@@ -46,7 +47,7 @@ pub(crate) struct ShardLease {
     /// Whether we have claimed the checkpoint with our token.
     pub(crate) claimed: AtomicBool,
     /// The topic whose cursor a consumer keeps in the checkpoint.
-    pub(crate) consumed_topic: OnceLock<ConsumedTopic>,
+    consumed_topic: OnceLock<Arc<ConsumedTopic>>,
     /// See [`Self::mark_consumer`].
     has_consumer: AtomicBool,
     /// Keeps the node running while any guard exists.
@@ -111,6 +112,16 @@ impl ShardLease {
 
     pub(crate) fn work(&self) -> Work {
         self.item.as_deref().map_or(self.shard.into(), Work::from)
+    }
+
+    /// Reserves the checkpoint for a consumer of `topic`, unless it is already reserved. Returns the
+    /// reservation, which may be for another topic.
+    pub(crate) fn reserve_for(&self, topic: &Topic) -> &Arc<ConsumedTopic> {
+        self.consumed_topic.get_or_init(|| {
+            let consumed = Arc::new(ConsumedTopic::new(topic.clone(), self.state.clone()));
+            self.served.topic_lag.insert(self.shard, &consumed);
+            consumed
+        })
     }
 
     /// Declares that a built-in consumer saves the current attempt's position. It only saves what has

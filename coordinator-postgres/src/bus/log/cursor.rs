@@ -105,6 +105,11 @@ pub(super) fn read(
     })
 }
 
+/// Returns the timestamp of the cursor's row.
+pub(in crate::bus) fn stored_at(cursor: &Cursor) -> Option<u64> {
+    cursor.as_str().split('.').nth(2)?.parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use coordinator_core::Topic;
@@ -127,6 +132,7 @@ mod tests {
                 (Cursors::Counter, LogPosition::Numbers(vec![id, timestamp])),
             ] {
                 let cursor = write(identity, timestamp, &position, &log_topics);
+                prop_assert_eq!(stored_at(&cursor), u64::try_from(timestamp).ok());
                 let parsed = ParsedCursor { identity, timestamp, position };
                 prop_assert_eq!(read(&cursor, cursors, &log_topics), Ok(parsed));
             }

@@ -119,6 +119,11 @@ pub(super) fn read_cursor(cursor: &Cursor, topics: usize) -> Result<Vec<LogPosit
     Ok(positions)
 }
 
+/// Returns the timestamp of the entry that a single topic's cursor points into.
+pub(in crate::bus) fn stored_at(cursor: &Cursor) -> Option<u64> {
+    Some(read_cursor(cursor, 1).ok()?.first()?.id.millis)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
