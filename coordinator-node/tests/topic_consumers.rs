@@ -1,5 +1,6 @@
 //! A shard's topic consumer.
 
+mod data_loss;
 mod lag;
 mod poison;
 mod sharded;

@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from coordinator_fleet import Invalid, LeaseLost, connect, sync
+from coordinator_fleet import Gap, Invalid, LeaseLost, connect, sync
 from coordinator_fleet.testing import Sandbox
 from support import DEADLINE, block_until, on, setting, soon
 
@@ -253,3 +253,40 @@ def test_the_lag_of_a_hung_handler_counts_from_publication(url):
         finally:
             release.set()
         block_until(lambda: lag() == 0)
+
+
+@on("redis")
+def test_a_standby_reports_a_gap_after_redis_loses_its_data(url, redis_client, unique):
+    def serve(node):
+        seen = queue.Queue()
+
+        @node.shards("shipping", count=1)
+        def consume(shard):
+            seen.put("started")
+            for incoming in shard.consume("orders"):
+                seen.put(incoming)
+
+        return seen
+
+    url = f"{durable(url)}&max_ttl=3s"
+    with (
+        sync.Node(url, group="test", member="owner", ttl=3) as owner,
+        sync.Node(url, group="test", member="standby", ttl=3) as standby,
+    ):
+        # Owning the shard first proves that the standby serves the keyspace before the loss.
+        seen_by_standby = serve(standby)
+        assert seen_by_standby.get(timeout=DEADLINE) == "started"
+        seen_by_owner = serve(owner)
+        cordon = [setting("CLI"), "--backend", url, "--group", "test", "cordon", "standby"]
+        subprocess.run(cordon, check=True, timeout=DEADLINE)
+        assert seen_by_owner.get(timeout=DEADLINE) == "started"
+        owner.publish("orders", "1")
+        assert seen_by_owner.get(timeout=DEADLINE).text == "1"
+
+        redis_client.delete(*redis_client.scan_iter(f"*{unique}*", count=1000))
+        owner.close()
+        standby.publish("orders", "2")
+        while (first := seen_by_standby.get(timeout=DEADLINE)) == "started":
+            pass
+        assert isinstance(first, Gap)
+        assert first.cause == "log-reset"

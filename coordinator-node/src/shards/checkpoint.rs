@@ -10,7 +10,7 @@ use std::time::Duration;
 use coordinator_backend_kit::__private::{Blocked, observe_blocked};
 use coordinator_core::{
     Backoff, BoxError, Checkpoint, CheckpointError, CheckpointStore, Document, ErrorKind,
-    FencingToken, Keyspace, Load, Lost, LostCause, Position, Save, ShardId, Slot,
+    FencingToken, Keyspace, Load, Lost, LostCause, Position, Save, ShardId, Slot, StoreTime,
 };
 use futures_util::FutureExt as _;
 use tokio::sync::SemaphorePermit;
@@ -99,6 +99,17 @@ fn spawn_save(
 ) -> Handle<Result<(), SaveError>> {
     let tasks = lease.served.context.tasks.clone();
     tasks.spawn(async move { save(&lease, number, position).await })
+}
+
+/// Reads the checkpoint store's clock. Like `load`, this retries until the shard is lost.
+pub(super) async fn store_time(lease: &Arc<ShardLease>) -> Result<Option<StoreTime>, SaveError> {
+    let owned = lease.clone();
+    let read = lease.served.context.tasks.spawn(async move {
+        let store = store(&owned)?;
+        let group = &owned.served.context.group;
+        retry(&owned, "load", Purpose::Startup, || store.store_time(group)).await
+    });
+    outcome(lease, read.await)
 }
 
 /// Why the work makes a checkpoint request.

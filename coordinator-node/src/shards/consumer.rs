@@ -1,5 +1,6 @@
 //! Consumes a durable topic, and keeps the cursor in the shard's checkpoint (U26).
 
+mod loss;
 mod position;
 mod source;
 
@@ -9,7 +10,7 @@ use std::sync::Arc;
 
 use coordinator_core::__private::excerpt;
 use coordinator_core::{
-    BoxError, BusError, Cursor, Keyspace, Lost, Payload, Start, Topic, with_causes,
+    BoxError, BusError, Cursor, Gap, GapCause, Keyspace, Lost, Payload, Start, Topic, with_causes,
 };
 use tracing::warn;
 
@@ -17,6 +18,7 @@ use super::guard::OwnedShard;
 use super::keyspace::ConsumedTopic;
 use crate::bus::{Incoming, ShardedTopic};
 use crate::errors::SaveError;
+use crate::telemetry;
 use position::{Format, Position};
 use source::{Item, Reader, Source};
 
@@ -56,6 +58,8 @@ use source::{Item, Reader, Source};
 pub struct TopicConsumer<'a, T> {
     shard: &'a OwnedShard,
     reader: Reader<T>,
+    /// The gap for a lost checkpoint, until it is delivered.
+    first_gap: Option<Gap>,
     position: Position,
 }
 
@@ -124,7 +128,13 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
             }
             (subscribed, _) => subscribed?,
         };
-        Ok(Self { shard, reader, position })
+        let first_gap = position.was_lost().then(|| {
+            let mut gap = Gap::new(GapCause::LogReset);
+            gap.topic = Some(source.topic());
+            telemetry::count(telemetry::BUS_GAPS, 1, &[("cause", &gap.cause.to_string())]);
+            gap
+        });
+        Ok(Self { shard, reader, first_gap, position })
     }
 
     /// Saves the position of the previous item, and then waits for the next one. Returns `None` when
@@ -141,7 +151,13 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
         let incoming = loop {
             self.save().await?;
             self.position.awaiting(self.shard);
-            match self.shard.until_drain(self.reader.next()).await.flatten() {
+            let read = async {
+                match self.first_gap.take() {
+                    Some(gap) => Some(Item::Incoming(Incoming::Gap(gap))),
+                    None => self.reader.next().await,
+                }
+            };
+            match self.shard.until_drain(read).await.flatten() {
                 Some(Item::Incoming(incoming)) => break incoming,
                 Some(Item::Progress(cursor)) => self.position.advance(cursor),
                 None => {

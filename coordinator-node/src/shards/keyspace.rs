@@ -5,6 +5,7 @@ mod checkpoint_reads;
 mod config;
 mod consumed_topic;
 mod driver;
+mod losses;
 mod served;
 mod service;
 mod shard_lease;
@@ -16,6 +17,7 @@ pub use config::{DEFAULT_SHARDS, OnError, ShardConfig};
 pub(crate) use consumed_topic::ConsumedTopic;
 #[doc(inline)]
 pub use coordinator_core::machine::planner::Handoff;
+pub(crate) use losses::LossMark;
 pub(crate) use served::{ShardHandler, Stop};
 pub(crate) use service::{Keyspaces, Service};
 pub(crate) use shard_lease::{GrantId, ShardLease};

@@ -7,9 +7,10 @@ use coordinator_core::__private::excerpt;
 use coordinator_core::{Cursor, Keyspace, Start};
 use tracing::warn;
 
+use super::loss::{self, Loaded};
 use crate::errors::SaveError;
 use crate::shards::guard::OwnedShard;
-use crate::shards::keyspace::{ConsumedTopic, ShardLease};
+use crate::shards::keyspace::{ConsumedTopic, LossMark, ShardLease};
 use crate::shards::poison::FailedEvent;
 
 /// How a cursor is written. Each language keeps the form that its own `load` returns as a cursor, so
@@ -37,6 +38,8 @@ pub(super) struct Position {
     format: Format,
     /// The checkpoint, exactly as stored.
     stored: Option<String>,
+    /// Set if the store may have lost the checkpoint, until a new one is saved.
+    loss: Option<LossMark>,
     current: Current,
 }
 
@@ -57,9 +60,17 @@ impl Position {
         format: Format,
     ) -> Result<Self, SaveError> {
         shard.lease.mark_consumer();
-        let stored = shard.load().await?;
+        let (stored, loss) = match loss::load(shard).await? {
+            Loaded::Position(text) => (Some(text), None),
+            Loaded::Nothing => (None, None),
+            Loaded::Lost(mark) => (None, Some(mark)),
+        };
         let lease = Arc::downgrade(&shard.lease);
-        Ok(Self { lease, consumed, format, stored, current: Current::Done })
+        Ok(Self { lease, consumed, format, stored, loss, current: Current::Done })
+    }
+
+    pub(super) fn was_lost(&self) -> bool {
+        self.loss.is_some()
     }
 
     /// Interprets the checkpoint in either [`Format`].
@@ -109,6 +120,9 @@ impl Position {
             self.current = Current::Saving(cursor.clone());
             shard.save(&text).await?;
             self.stored = Some(text);
+            if let Some(mark) = self.loss.take() {
+                shard.lease.served.losses.lock().settle(shard.id(), mark);
+            }
         }
         self.consumed.handled(cursor.as_ref());
         self.current = Current::Done;

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{AssignmentStore, Keyspace, Layout, Mismatch, ShardId, StoreId};
+use coordinator_core::{AssignmentStore, Keyspace, Layout, Mismatch, ShardId, StoreId, StoreTime};
 use tokio::sync::Notify;
 
 use super::ShardConfig;
 use super::checkpoint_reads::CheckpointReads;
+use super::losses::{LossMark, Losses};
 use super::shard_lease::{GrantId, ShardLease};
 #[cfg(feature = "postgres")]
 use super::table_readers::TableReaders;
@@ -55,6 +56,7 @@ pub(crate) struct ServedKeyspace {
     #[cfg(feature = "postgres")]
     pub(crate) table_readers: Arc<TableReaders>,
     pub(crate) topic_lag: Arc<TopicLag>,
+    pub(crate) losses: Mutex<Losses>,
     /// Set from the time a service starts validating until it is dropped.
     reserved: Mutex<bool>,
     commands: Mutex<PendingCommands>,
@@ -113,6 +115,7 @@ impl ServedKeyspace {
             #[cfg(feature = "postgres")]
             table_readers: TableReaders::new(&context, &keyspace),
             topic_lag: TopicLag::new(&context, &keyspace),
+            losses: Mutex::default(),
             context,
             membership,
             bus,
@@ -126,6 +129,11 @@ impl ServedKeyspace {
             state: watch::Sender::default(),
             saves: AtomicU64::new(1),
         }
+    }
+
+    /// Combines a reading of the checkpoint store's clock with the latest store identity.
+    pub(crate) fn loss_mark(&self, time: Option<StoreTime>) -> LossMark {
+        LossMark::new(self.membership.state().borrow().store_identity.clone(), time)
     }
 
     /// Reserves the keyspace for one service. Returns `false` if it is already reserved.

@@ -15,7 +15,7 @@ use crate::errors::AcquireError;
 use crate::members::Membership;
 use crate::runtime::active_work::WorkKind;
 use crate::runtime::context::Context;
-use crate::runtime::portable::sleep;
+use crate::runtime::portable::{portable, sleep};
 use crate::runtime::watch;
 
 /// Every keyspace this node has served. Each has a driver that runs until the node stops.
@@ -92,6 +92,9 @@ impl Service {
             }
             let service = Self { state: served.state.subscribe(), served, on_drop };
             service.check_document(&config, layout).await?;
+            if service.served.bus.is_durable() && config.items.is_none() {
+                service.watch_for_loss().await;
+            }
             service.served.serve(ServeRequest { config: Arc::new(config), layout, handler, node });
             Ok(service)
         })
@@ -139,6 +142,22 @@ impl Service {
                 }
             }
         }
+    }
+
+    /// Records the store's state, so that a topic consumer can tell later whether its checkpoint was
+    /// lost (U32). If the clock can't be read, the store identity still shows that.
+    async fn watch_for_loss(&self) {
+        let context = &self.served.context;
+        let Some(store) = &context.backend.checkpoints else {
+            return;
+        };
+        let read = context.response(context.now(), portable(store.store_time(&context.group)));
+        let time = match context.draining.run_until_cancelled(read).await {
+            Some(Ok(Ok(time))) => time,
+            Some(Ok(Err(_)) | Err(_)) | None => None,
+        };
+        let mark = self.served.loss_mark(time);
+        self.served.losses.lock().begin(mark);
     }
 
     /// Waits until the node or its runtime shuts down, or the stored keyspace no longer matches the

@@ -64,6 +64,7 @@ impl Driver {
                 let was_hinted = std::mem::take(&mut self.read_after_hint);
                 let idle_hint = was_hinted && epoch == self.known_epoch;
                 self.known_epoch = epoch;
+                self.served.losses.lock().assignment_read(&identity, epoch);
                 self.read_at = if self.read_again {
                     now
                 } else if idle_hint {
