@@ -117,8 +117,10 @@ function valueOf(result: unknown): string | null {
   if (typeof result === 'string') return result
   if (typeof result !== 'object' || result === null) return null
   if (Array.isArray(result)) return valueOf(result[0])
-  const { rows, value, transaction_isolation } = result as Record<string, unknown>
-  return valueOf(rows ?? value ?? transaction_isolation)
+  const { rows, value } = result as Record<string, unknown>
+  // A library may rename the column, for example to camel case.
+  const columns = Object.values(result)
+  return valueOf(rows ?? value ?? (columns.length === 1 ? columns : null))
 }
 
 /** Finds the server's error, which some libraries wrap in their own. */

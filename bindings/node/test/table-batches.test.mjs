@@ -23,9 +23,15 @@ async function consume(t, work, options) {
 
 const next = async batches => (await batches.next()).value
 
+function inPascalCase(row) {
+  const rename = name => name.replace(/(?:^|_)(.)/g, (_, letter) => letter.toUpperCase())
+  return Object.fromEntries(Object.entries(row).map(([name, value]) => [rename(name), value]))
+}
+
 for (const [name, client] of [
   ['a pg client', db => db],
   ['a query function', db => sql => db.query(sql)],
+  ['renamed columns', db => async sql => (await db.query(sql)).rows.map(inPascalCase)],
 ]) {
   test(`a batch comes again until it commits, with ${name}`, POSTGRES, t =>
     consume(t, async ({ shard, db, table }) => {
@@ -38,7 +44,51 @@ for (const [name, client] of [
         await db.query(end)
       }
       assert.deepEqual(seen, [[0, 1], [0, 1], [2]])
-      assert.equal(await shard.load(), START + 2n)
+      await db.query('begin')
+      assert.equal(await shard.loadIn(client(db)), START + 2n)
+      await db.query('commit')
+    }),
+  )
+
+  test(`a failed handler's other branches don't outlive its rollback, with ${name}`, POSTGRES, t =>
+    consume(t, async ({ shard, db, table }) => {
+      const batch = await next(shard.batches(table))
+      const bug = new Error('a bug')
+      const apply = async id => {
+        await db.query('select')
+        if (id === START) throw bug
+        for (let step = 0; step < 10; step++) await db.query('select')
+        await db.query(`delete from ${table} where id = ${id}`)
+      }
+      let branches
+      await db.query('begin')
+      const claim = batch.claimIn(client(db), ids => Promise.all((branches = ids.map(apply))))
+      await assert.rejects(claim, error => error === bug)
+      await db.query('rollback')
+      await Promise.allSettled(branches)
+      assert.equal((await db.query(`select from ${table}`)).rowCount, 3)
+    }),
+  )
+}
+
+for (const [name, failure] of [
+  ['is closed', () => Promise.reject(new Error('closed'))],
+  ['never answers', () => new Promise(() => {})],
+]) {
+  test(`a handler's error is kept if its connection ${name}`, POSTGRES, t =>
+    consume(t, async ({ shard, db, table }) => {
+      const batch = await next(shard.batches(table))
+      let query = sql => db.query(sql)
+      const fail = () => {
+        query = failure
+        throw new Error('a bug')
+      }
+      await db.query('begin')
+      await assert.rejects(
+        batch.claimIn(sql => query(sql), fail),
+        /a bug/,
+      )
+      await db.query('rollback')
     }),
   )
 }

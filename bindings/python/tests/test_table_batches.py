@@ -172,6 +172,69 @@ async def test_asyncio_drivers_take_turns_at_one_position(node, events):
     assert await run_async(node, work) == ([1, 2, 3], 3)
 
 
+async def test_a_failed_handlers_other_branches_do_not_outlive_its_rollback(node, postgres, events):
+    table = events()
+
+    async def apply(db, id):
+        await db.execute("select")
+        if id == 1:
+            raise KeyError(id)
+        for _ in range(10):
+            await db.execute("select")
+        await db.execute(f"delete from {table} where id = {id}")
+
+    async def work(shard):
+        batch = await anext(batches := shard.batches(table))
+        url = setting("POSTGRES_URL")
+        async with await psycopg.AsyncConnection.connect(url, autocommit=True) as db:
+            with pytest.raises(KeyError):
+                async with db.transaction(), batch.claim_in(db) as ids:
+                    branches = [asyncio.create_task(apply(db, id)) for id in ids]
+                    await asyncio.gather(*branches)
+            await asyncio.gather(*branches, return_exceptions=True)
+        await batches.aclose()
+
+    await run_async(node, work)
+    assert postgres.execute(f"select count(*) from {table}").fetchone() == (3,)
+
+
+async def test_a_commit_after_a_failed_asyncio_handler_is_an_error(node, events):
+    table = events()
+
+    async def work(shard):
+        batch = await anext(batches := shard.batches(table))
+        url, pool = sqlalchemy_url("asyncpg"), sqlalchemy.NullPool
+        session = AsyncSession(create_async_engine(url, poolclass=pool))
+        async with session, await psycopg.AsyncConnection.connect(setting("POSTGRES_URL")) as other:
+            for db in (session, other):
+                with pytest.raises(KeyError):
+                    async with batch.claim_in(db):
+                        raise KeyError
+                with pytest.raises(Exception, match="cannot commit before"):
+                    await db.commit()
+        await batches.aclose()
+
+    await run_async(node, work)
+
+
+@pytest.mark.parametrize("state", ["closed", "unresponsive"])
+async def test_an_asyncio_handlers_error_is_kept_on_a_dead_connection(node, events, state):
+    table = events()
+
+    async def work(shard):
+        batch = await anext(batches := shard.batches(table))
+        db = await psycopg.AsyncConnection.connect(setting("POSTGRES_URL"))
+        with pytest.raises(KeyError):
+            async with batch.claim_in(db):
+                # While its lock is held, the connection runs nothing.
+                await (db.close() if state == "closed" else db.lock.acquire())
+                raise KeyError
+        await db.close()
+        await batches.aclose()
+
+    await run_async(node, work)
+
+
 def test_an_open_writer_shows_as_lag_until_it_commits(url, postgres, events):
     warnings, handled = Queue(), Queue()
     handler = logging.handlers.QueueHandler(warnings)

@@ -15,7 +15,6 @@ GUIDE = (ROOT / "../../docs/tables.md").read_text()
 DJANGO = """
 import os, django, psycopg
 from django.conf import settings
-from coordinator_fleet.sync import Node
 
 class Router:
     def db_for_read(self, model, **hints):
@@ -28,7 +27,8 @@ replica = {**primary, "OPTIONS": {**options, "options": "-c search_path=replica"
 DATABASES = {"default": primary, "replica": replica}
 POOL
 primary["OPTIONS"].update(options)
-settings.configure(DATABASES=DATABASES, DATABASE_ROUTERS=[Router()])
+COORDINATOR = {"group": "bank", "url": url}
+settings.configure(DATABASES=DATABASES, DATABASE_ROUTERS=[Router()], COORDINATOR=COORDINATOR)
 django.setup()
 from django.db import DataError, IntegrityError, models
 
@@ -48,7 +48,6 @@ def apply(event):
     with connection.cursor() as cursor:
         cursor.execute("update balances set cents = cents + %s", [event.cents])
 
-node = Node(url, group="bank")
 FRAGMENT
 node.serve()
 """
@@ -122,6 +121,18 @@ def test_django_reads_from_the_primary_or_fails(bank):
     start(django(fragment))
     routed.close()
     until_balance(db, 70)
+
+
+def test_django_reuses_its_connections(bank):
+    db, start = bank
+    db.execute("alter table events rename account to account_id")
+    db.execute("create table sessions (pid integer default pg_backend_pid())")
+    db.execute("create rule log as on update to balances do insert into sessions default values")
+    start(django(block("python", "in_bulk")))
+    for cents in range(70, 80):
+        until_balance(db, cents)
+        db.execute("insert into events (account_id, cents) values (1, 1)")
+    assert db.execute("select count(distinct pid) from sessions").fetchone()[0] <= 4
 
 
 def test_django_skips_an_event_that_violates_a_deferred_constraint(bank):
