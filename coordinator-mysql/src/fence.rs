@@ -93,6 +93,9 @@ pub trait Fence: LeaseGuard {
     ///     })
     ///     .await
     /// }
+    /// # fn spawn(held: impl LeaseGuard + Send + Sync + 'static, mut db: sqlx::MySqlConnection) {
+    /// #     tokio::spawn(async move { pay(&held, &mut db).await });
+    /// # }
     /// ```
     #[expect(async_fn_in_trait, reason = "the future is `Send` whenever `work` is")]
     async fn fenced_transaction<T, E>(

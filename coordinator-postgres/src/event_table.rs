@@ -17,7 +17,7 @@ use coordinator_core::BoxError;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
-pub use self::batch::{Batch, ClaimedBatch};
+pub use self::batch::{Batch, BatchDriver, ClaimedBatch};
 pub use self::config::BatchConfig;
 pub use self::error::BatchError;
 use self::poller::Poller;

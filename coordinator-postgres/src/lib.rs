@@ -214,7 +214,8 @@ pub use config::{Cursors, Leases, PostgresConfig, Spill, Takeover};
 pub use coordinator_backend_kit::{CredentialProvider, Credentials, LoginRefused};
 pub use error::ConnectError;
 pub use event_table::{
-    Batch, BatchConfig, BatchError, BatchStatement, ClaimedBatch, EventTable, TableError,
+    Batch, BatchConfig, BatchDriver, BatchError, BatchStatement, ClaimedBatch, EventTable,
+    TableError,
 };
 pub use fence::{Fence, FenceError, FenceStatement, SaveIn};
 #[doc(hidden)]

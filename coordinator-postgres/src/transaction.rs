@@ -28,7 +28,7 @@ use sealed::{Connection, Sealed};
      transaction as `&mut *tx`",
     note = "sqlx transactions require the `sqlx` feature of coordinator-node or coordinator-postgres",
     note = "with any other driver or version, such as SeaORM, Diesel or sqlx 0.8, run a \
-     `FenceStatement` or `Outbox::statement` in your transaction; see \
+     `FenceStatement` or `Outbox::statement` in your transaction, or implement `BatchDriver`; see \
      docs/fencing-with-other-drivers.md"
 )]
 pub trait PgTx: Sealed + Send {}

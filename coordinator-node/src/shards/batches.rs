@@ -33,29 +33,22 @@ impl OwnedShard {
     ///
     /// # Example
     /// ```
-    /// use coordinator_node::postgres::{EventTable, PgTx};
-    /// use coordinator_node::{OwnedShard, WorkResult};
-    /// # async fn apply(_: &mut impl PgTx, _: i64) -> WorkResult { Ok(()) }
-    ///
-    /// /// Your driver provides `begin` and `commit`.
-    /// async fn consume<Tx: PgTx>(
-    ///     shard: OwnedShard,
-    ///     events: EventTable,
-    ///     begin: impl AsyncFn() -> anyhow::Result<Tx>,
-    ///     commit: impl AsyncFn(Tx) -> anyhow::Result<()>,
-    /// ) -> WorkResult {
-    ///     let mut batches = shard.batches(&events, "account")?;
-    ///     while let Some(batch) = batches.next().await? {
-    ///         let mut tx = begin().await?;
-    ///         let claimed = batch.claim_in(&mut tx).await?;
-    ///         for &id in claimed.ids() {
-    ///             apply(&mut tx, id).await?; // looks up the row, and fails if it is missing
-    ///         }
-    ///         claimed.save_in(&mut tx).await?;
-    ///         commit(tx).await?;
-    ///     }
-    ///     Ok(())
+    /// # use coordinator_node::postgres::{EventTable, PgTx};
+    /// # use coordinator_node::{OwnedShard, WorkResult};
+    /// # trait Pool { async fn begin(&self) -> anyhow::Result<impl Transaction>; }
+    /// # trait Transaction: PgTx { async fn commit(self) -> anyhow::Result<()>; }
+    /// # async fn apply(_: &mut impl PgTx, _: &[i64]) -> WorkResult { Ok(()) }
+    /// # async fn consume(shard: OwnedShard, events: EventTable, pool: impl Pool) -> WorkResult {
+    /// let mut batches = shard.batches(&events, "account")?;
+    /// while let Some(batch) = batches.next().await? {
+    ///     let mut tx = pool.begin().await?;
+    ///     let claimed = batch.claim_in(&mut tx).await?;
+    ///     apply(&mut tx, claimed.ids()).await?; // reads the rows, and fails if one is missing
+    ///     claimed.save_in(&mut tx).await?;
+    ///     tx.commit().await?;
     /// }
+    /// # Ok(())
+    /// # }
     /// ```
     pub fn batches(
         &self,

@@ -1,5 +1,7 @@
 //! Claims and saves a batch in the application's transaction (C6, C8).
 
+mod driver;
+
 use std::fmt;
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -8,6 +10,7 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::ShardGuard;
 use tokio::time::Instant;
 
+pub use self::driver::BatchDriver;
 use super::statement::{BatchStatement, quoted_name};
 use super::{BatchConfig, BatchError};
 use crate::fence::FenceStatement;
@@ -85,27 +88,11 @@ impl Batch {
         }
     }
 
-    /// Like [`Self::claim_in`], for a driver that [`PgTx`] doesn't support. `run` executes each
-    /// statement in your transaction, and returns its value if it is a
-    /// [query](BatchStatement::is_query).
+    /// Like [`Self::claim_using`], with a closure. `run` executes each statement in your
+    /// transaction, and returns its value if it is a [query](BatchStatement::is_query).
     ///
-    /// # Examples
-    /// ```
-    /// use coordinator_node::postgres::{Batch, BatchStatement};
-    ///
-    /// async fn print_ids(batch: Batch, db: &tokio_postgres::Client) -> anyhow::Result<()> {
-    ///     let run = async |statement: BatchStatement| {
-    ///         let parameters: Vec<_> = statement.parameters().iter().map(|it| it as _).collect();
-    ///         let row = db.query_opt(statement.sql(), &parameters).await?;
-    ///         anyhow::Ok(row.map(|row| row.get(0)))
-    ///     };
-    ///     db.batch_execute("begin").await?;
-    ///     let claimed = batch.claim_with(run).await?;
-    ///     println!("{:?}", claimed.ids());
-    ///     claimed.save_with(run).await?;
-    ///     Ok(db.batch_execute("commit").await?)
-    /// }
-    /// ```
+    /// Prefer `claim_using`. If `run` borrows the transaction, the compiler can't prove that this
+    /// future is `Send`, as a shard's work must be.
     pub async fn claim_with<E: From<BatchError>>(
         &self,
         mut run: impl AsyncFnMut(BatchStatement) -> Result<Option<String>, E>,
@@ -136,7 +123,7 @@ impl Batch {
         Ok(match (stage, value) {
             (Stage::Lock, _) => {
                 let show = self.command("show transaction_isolation".to_owned())?;
-                Step::Run(Stage::Isolation, show.into_query())
+                Step::Run(Stage::Isolation, show.returning("transaction_isolation"))
             }
             (Stage::Isolation, Some("read committed" | "read uncommitted"))
             | (Stage::Snapshot, _) => Step::Run(Stage::Claim, self.claim()?),

@@ -9,14 +9,13 @@ use crate::fence::{FenceError, FenceStatement};
 use crate::query::{PortableParam, QueryError};
 use crate::transaction::{PgTx, query_one, simple_query};
 
-/// A statement that [`Batch::claim_with`](crate::Batch::claim_with) or
-/// [`ClaimedBatch::save_with`](crate::ClaimedBatch::save_with) asks you to run in your transaction.
+/// A statement that your [`BatchDriver`](crate::BatchDriver) runs in a batch's transaction.
 #[derive(Debug, Clone)]
 pub struct BatchStatement {
     table: String,
     sql: String,
     parameters: Vec<String>,
-    is_query: bool,
+    column: Option<&'static str>,
     may_have_timed_out: bool,
     /// Interprets the errors that aren't specific to batches.
     fence: FenceStatement,
@@ -35,7 +34,13 @@ impl BatchStatement {
 
     /// Returns whether the statement returns a row, whose only column is text.
     pub fn is_query(&self) -> bool {
-        self.is_query
+        self.column.is_some()
+    }
+
+    /// Returns the name of that column, for a driver that reads results by name. It is `value` or
+    /// `transaction_isolation`, or `None` if the statement returns no row.
+    pub fn column(&self) -> Option<&str> {
+        self.column
     }
 
     /// Interprets your client's error, given the server's SQLSTATE `code` and `detail` field.
@@ -74,7 +79,7 @@ impl BatchStatement {
             table: table.to_owned(),
             sql,
             parameters: Vec::new(),
-            is_query: false,
+            column: None,
             may_have_timed_out: false,
             fence: FenceStatement::fence(lease)?,
         })
@@ -87,14 +92,14 @@ impl BatchStatement {
             table: table.to_owned(),
             sql,
             parameters: fence.parameters().to_vec(),
-            is_query: true,
+            column: Some("value"),
             may_have_timed_out: false,
             fence,
         }
     }
 
-    pub(super) fn into_query(self) -> Self {
-        Self { is_query: true, ..self }
+    pub(super) fn returning(self, column: &'static str) -> Self {
+        Self { column: Some(column), ..self }
     }
 
     pub(super) fn after_long_pause(self, may_have_timed_out: bool) -> Self {

@@ -31,6 +31,17 @@ fn the_main_guides_have_programs_that_run_in_every_language() -> TestResult {
     Ok(())
 }
 
+/// Its other code blocks are fragments, so it isn't among `GUIDES`.
+#[test]
+fn the_table_guide_has_a_program_that_runs_in_every_language() -> TestResult {
+    let page = &documents()?["docs/tables.md"];
+    for language in LANGUAGES {
+        let (_, marked) = count_programs(page, language);
+        assert!(marked > 0, "mark the {language} program in tables.md");
+    }
+    Ok(())
+}
+
 #[test]
 fn a_mark_covers_one_program_per_language_before_the_next_heading() {
     let (mark, code) = ("<!-- CI: prints \"a\" -->\n", "```js\na\n```\n");

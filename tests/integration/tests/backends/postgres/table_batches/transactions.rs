@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coordinator_core::LeaseGuard as _;
 use coordinator_harness::Warnings;
-use coordinator_postgres::{BatchConfig, BatchError, BatchStatement};
+use coordinator_postgres::{BatchConfig, BatchDriver, BatchError, BatchStatement};
 use tokio::time::timeout;
 
 use super::{Consumer, assert_fails, commit, consume, next};
@@ -177,6 +177,40 @@ async fn another_driver_can_run_the_statements() {
     assert_eq!(claimed.ids(), [1, 2]);
     claimed.save_with(run).await.unwrap();
     session.batch_execute("commit").await.unwrap();
+    assert_eq!(consumer.shards[0].load::<String>().await.unwrap().unwrap(), "2");
+}
+
+/// Borrows its connection, and reads each result by name.
+struct ByName<'a>(&'a tokio_postgres::Client);
+
+impl BatchDriver for ByName<'_> {
+    async fn run(&mut self, statement: &BatchStatement) -> Result<Option<String>, BatchError> {
+        let parameters: Vec<_> = statement.parameters().iter().map(|it| it as _).collect();
+        let row = self.0.query_opt(statement.sql(), &parameters).await.map_err(|error| {
+            let code = error.code().map(|it| it.code().to_owned());
+            statement.error(code.as_deref(), None, error.into())
+        })?;
+        Ok(statement.column().map(|name| row.unwrap().get(name)))
+    }
+}
+
+#[tokio::test]
+async fn a_driver_can_borrow_its_transaction_in_a_spawned_task() {
+    let Some(consumer) = Consumer::with_rows(2).await else {
+        return;
+    };
+    let session = consumer.session("").await;
+    let batch = next(&mut consumer.batches()).await.unwrap();
+    let task = tokio::spawn(async move {
+        assert_fails(batch.claim_using(ByName(&session)).await, "begin a transaction");
+
+        session.batch_execute("begin isolation level serializable").await.unwrap();
+        let claimed = batch.claim_using(ByName(&session)).await.unwrap();
+        assert_eq!(claimed.ids(), [1, 2]);
+        claimed.save_using(ByName(&session)).await.unwrap();
+        session.batch_execute("commit").await.unwrap();
+    });
+    task.await.unwrap();
     assert_eq!(consumer.shards[0].load::<String>().await.unwrap().unwrap(), "2");
 }
 
