@@ -103,7 +103,10 @@ impl std::error::Error for ErrorWithAdvice {
 pub(crate) fn advice(state: &SqlState) -> Option<&'static str> {
     Some(match state.code() {
         "53100" => "nothing was stored, so free up disk space on the server and retry",
-        "53200" => "check the server's memory usage",
+        "53200" => {
+            "raise `max_locks_per_transaction` if a table has many partitions or indexes, or check \
+             the server's memory usage"
+        }
         "53300" => {
             "close unused connections, or raise `max_connections` or the role's or \
              database's `connection limit`"
@@ -164,5 +167,7 @@ mod tests {
             assert_eq!(of(malformed), ErrorKind::Indeterminate);
         }
         assert!(advice(&SqlState::from_code("53100")).is_some_and(|text| text.contains("disk")));
+        let out_of_memory = advice(&SqlState::OUT_OF_MEMORY);
+        assert!(out_of_memory.is_some_and(|text| text.contains("max_locks_per_transaction")));
     }
 }
