@@ -1,12 +1,15 @@
-//! Reads an application's table in ID order (C3 to C8).
+//! Reads an application's table in ID order (C3 to C9).
 
 mod abandoned;
 mod batch;
 mod config;
 mod error;
 mod horizon;
+mod key_check;
+mod lag;
 mod poller;
 mod reader;
+mod retries;
 mod statement;
 
 use std::sync::{Arc, Weak};
@@ -20,8 +23,10 @@ use tokio_util::task::AbortOnDropHandle;
 pub use self::batch::{Batch, BatchDriver, ClaimedBatch};
 pub use self::config::BatchConfig;
 pub use self::error::BatchError;
+pub use self::lag::{Lag, LagProbe};
 use self::poller::Poller;
-pub use self::reader::{Lag, ShardReader};
+pub use self::reader::ShardReader;
+pub use self::retries::FailedRow;
 pub use self::statement::BatchStatement;
 use crate::connections::Connections;
 

@@ -21,8 +21,9 @@ export class Batch {
    * none. Once `work` has finished, this saves the position after all of these IDs, and the
    * transaction can't commit before that.
    *
-   * Roll back if this rejects, and the next batch has the IDs again. At repeatable read or
-   * serializable, this must be the transaction's first query.
+   * Roll back if this rejects, and the next batch starts with the same ID. It may have more IDs,
+   * or fewer if the work failed. At repeatable read or serializable, this must be the
+   * transaction's first query.
    *
    * @param client A `pg` client, or a function that runs SQL in the transaction.
    *

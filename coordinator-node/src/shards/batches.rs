@@ -2,13 +2,15 @@
 
 use std::sync::{Arc, Weak};
 
+use coordinator_core::__private::excerpt;
 use coordinator_core::{Keyspace, Lease, LeaseGuard, Lost, ShardGuard, ShardId};
-use coordinator_postgres::__private::ShardReader;
+use coordinator_postgres::__private::{FailedRow, ShardReader};
 use coordinator_postgres::{Batch, BatchConfig, BatchError, EventTable};
 
 use super::OwnedShard;
 use super::checkpoint::watch_fence;
 use super::keyspace::ShardLease;
+use super::poison::FailedEvent;
 use crate::lease::LeaseView;
 
 /// A shard's batches of a Postgres table, from [`OwnedShard::batches`].
@@ -88,6 +90,33 @@ impl Batches {
     /// was reset. The message says what to change.
     pub async fn next(&mut self) -> Result<Option<Batch>, BatchError> {
         self.view.until_drain(self.reader.next()).await.transpose()
+    }
+}
+
+/// A row that was alone in its batch when the shard's work failed.
+pub(super) struct SuspectRow {
+    reader: Arc<ShardReader>,
+    row: FailedRow,
+}
+
+/// Makes the batch that the work has failed on come again smaller, if it had claimed one (C9).
+pub(super) fn shrink_failed_batch(lease: &ShardLease) -> Option<SuspectRow> {
+    let reader = lease.served.table_readers.get(lease.id())?;
+    let row = reader.work_failed()?;
+    Some(SuspectRow { reader, row })
+}
+
+impl SuspectRow {
+    /// Logs the command that skips the row, if it has failed repeatedly.
+    pub(super) fn log_if_repeated(&self, lease: &ShardLease) {
+        let FailedRow { id, checkpoint, failures } = &self.row;
+        let event = FailedEvent {
+            name: &format!("row {id} of `{}`", excerpt(self.reader.table())),
+            failures: *failures,
+            position: checkpoint.as_deref(),
+            skip_to: &id.to_string(),
+        };
+        event.log_if_repeated(lease);
     }
 }
 

@@ -9,6 +9,8 @@ use coordinator_core::{Backoff, BoxError, Layout, LostCause, with_causes};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span, debug, warn};
 
+#[cfg(feature = "postgres")]
+use super::batches::shrink_failed_batch;
 use super::guard::Guard;
 use super::progress::Progress;
 use crate::errors::{AcquireError, RunError};
@@ -156,6 +158,9 @@ where
                 return;
             }
             let failed_at = context.now();
+            // Box the row, so that it doesn't inflate the task of every healthy shard.
+            #[cfg(feature = "postgres")]
+            let suspect = shrink_failed_batch(&lease).map(Box::new);
             let progress = if self.config.on_error == OnError::Stop {
                 Progress::default()
             } else {
@@ -167,6 +172,11 @@ where
             }
             failures = failures.saturating_add(1);
             warn!(%keyspace, %shard, item = lease.item.as_deref(), failures, %error, "shard work failed");
+            // After progress, the row may have committed before the failure.
+            #[cfg(feature = "postgres")]
+            if let Some(row) = suspect.filter(|_| !progress.is_made()) {
+                row.log_if_repeated(&lease);
+            }
             if self.config.on_error == OnError::Stop {
                 return self.fail(&lease, source);
             }

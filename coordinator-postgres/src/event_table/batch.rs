@@ -11,6 +11,7 @@ use coordinator_core::ShardGuard;
 use tokio::time::Instant;
 
 pub use self::driver::BatchDriver;
+use super::retries::Claim;
 use super::statement::{BatchStatement, quoted_name};
 use super::{BatchConfig, BatchError};
 use crate::fence::FenceStatement;
@@ -19,13 +20,14 @@ use crate::transaction::PgTx;
 /// The next part of a table that a shard can read. Get it from `OwnedShard::batches`, and then
 /// claim it in a transaction of its own.
 ///
-/// If that transaction doesn't commit, the next batch has the same IDs. You can also claim this
-/// batch again.
+/// If that transaction doesn't commit, the next batch starts with the same ID, but may have more
+/// IDs, or fewer if the work failed. You can also claim this batch again.
 #[derive(Debug, Clone)]
 #[must_use = "the shard only advances if you claim the batch"]
 pub struct Batch {
     consumer: Arc<Consumer>,
     bound: Bound,
+    limit: u32,
 }
 
 /// The IDs that a transaction has claimed. Handle all of them, and then call [`Self::save_in`].
@@ -49,6 +51,8 @@ pub(super) struct Consumer {
     pub(super) count: NonZeroU16,
     /// The position that the last batch saved, in a transaction that may have rolled back.
     pub(super) saved: Mutex<Option<i64>>,
+    /// The last claim, until the loop asks for another batch.
+    pub(super) claim: Mutex<Option<Claim>>,
 }
 
 /// An ID up to which the table's rows are final, and the poll's evidence for it.
@@ -58,11 +62,13 @@ pub(super) struct Bound {
     pub(super) generation: String,
     /// The names of the table's schema and of the table.
     pub(super) names: Vec<String>,
+    /// The shard's checkpoint, exactly as that poll read it.
+    pub(super) checkpoint: Option<String>,
 }
 
 impl Batch {
-    pub(super) fn new(consumer: Arc<Consumer>, bound: Bound) -> Self {
-        Self { consumer, bound }
+    pub(super) fn new(consumer: Arc<Consumer>, bound: Bound, limit: u32) -> Self {
+        Self { consumer, bound, limit }
     }
 
     /// Fences the transaction, and selects the shard's next IDs. There may be none, if the new rows
@@ -131,7 +137,11 @@ impl Batch {
             (Stage::Isolation, Some(_)) => {
                 Step::Run(Stage::Snapshot, self.command("set transaction not deferrable".into())?)
             }
-            (Stage::Claim, Some(value)) => Step::Claimed(self.parse(value).ok_or_else(no_value)?),
+            (Stage::Claim, Some(value)) => {
+                let claimed = self.parse(value).ok_or_else(no_value)?;
+                self.record_claim(&claimed);
+                Step::Claimed(claimed)
+            }
             (Stage::Isolation | Stage::Claim, None) => return Err(no_value()),
         })
     }
@@ -154,11 +164,20 @@ impl Batch {
             ("integer", count.to_string()),
             ("text", config.key.clone().unwrap_or_default()),
             ("text", config.expression.clone().unwrap_or_default()),
-            ("integer", config.limit.to_string()),
+            ("integer", self.limit.to_string()),
             ("integer", config.idle_timeout.as_millis().to_string()),
         ];
         let call = FenceStatement::with_arguments(guard.lease()?, "claim_batch", arguments)?;
         Ok(BatchStatement::call(table, call))
+    }
+
+    fn record_claim(&self, claimed: &ClaimedBatch) {
+        *self.consumer.claim.lock() = claimed.ids.last().map(|&last_id| Claim {
+            checkpoint: self.bound.checkpoint.clone(),
+            size: claimed.ids.len().try_into().unwrap_or(self.limit),
+            last_id,
+            claimed_at: claimed.claimed_at,
+        });
     }
 
     /// Parses the result of `claim_batch`.

@@ -58,7 +58,8 @@ impl BatchConfig {
         self
     }
 
-    /// Sets the maximum number of IDs in a batch, from 1 to 100,000. Defaults to 100.
+    /// Sets the maximum number of IDs in a batch, from 1 to 100,000. Defaults to 100. If the work
+    /// fails with a batch uncommitted, the next batches are smaller for a while.
     pub fn limit(mut self, ids: u32) -> Self {
         self.limit = ids;
         self

@@ -20,8 +20,8 @@ pub enum BatchError {
         /// What is wrong, and what to change.
         problem: String,
     },
-    /// This batch can't be used, for example because the server has restarted. The next batch has
-    /// its IDs again.
+    /// This batch can't be used, for example because the server has restarted. The next batch starts
+    /// with the same ID.
     #[error("cannot finish a batch of `{}`: {problem}", excerpt(.table))]
     #[non_exhaustive]
     Interrupted {

@@ -11,6 +11,7 @@ use tracing::warn;
 use uuid::Uuid;
 
 use super::horizon::{Horizon, Observation};
+use super::key_check::CheckedKeys;
 use crate::pool::Pool;
 use crate::query::column;
 use crate::store_error::StoreError;
@@ -45,6 +46,7 @@ pub(super) struct Poller {
     pub(super) column: String,
     /// The checkpoints that each poll reads.
     checkpoints: coordinator_backend_kit::Mutex<Vec<Weak<CheckpointId>>>,
+    checked_keys: CheckedKeys,
     state: Mutex<State>,
 }
 
@@ -73,6 +75,32 @@ pub(super) struct Consumers {
     pub(super) drawn: Option<i64>,
     /// Why the table can't be consumed.
     pub(super) problem: Option<String>,
+}
+
+/// Why a shard can't continue from its position (C7).
+pub(super) enum Obstacle<'a> {
+    Table(&'a str),
+    NotAnId(&'a str),
+    AboveSequence { position: i64, drawn: i64 },
+}
+
+impl Consumers {
+    /// Parses one of the positions, and fails if its shard can't continue from there.
+    pub(super) fn parse<'a>(&'a self, text: Option<&'a str>) -> Result<Option<i64>, Obstacle<'a>> {
+        if let Some(problem) = &self.problem {
+            return Err(Obstacle::Table(problem));
+        }
+        let Some(text) = text else {
+            return Ok(None);
+        };
+        match (text.parse(), self.drawn) {
+            (Err(_), _) => Err(Obstacle::NotAnId(text)),
+            (Ok(position), Some(drawn)) if position > drawn => {
+                Err(Obstacle::AboveSequence { position, drawn })
+            }
+            (Ok(position), _) => Ok(Some(position)),
+        }
+    }
 }
 
 /// The parts of [`State`] whose changes count as activity.
@@ -123,7 +151,13 @@ impl Poller {
             warn_after: WARN_AFTER,
         };
         let checkpoints = coordinator_backend_kit::Mutex::default();
-        Self { pool, table, column, checkpoints, state: Mutex::new(state) }
+        let checked_keys = CheckedKeys::default();
+        Self { pool, table, column, checkpoints, checked_keys, state: Mutex::new(state) }
+    }
+
+    /// Warns once if equal values of the column `key` can go to different shards.
+    pub(super) async fn check_key(&self, key: &str) {
+        self.checked_keys.check(&self.pool, &self.table, key).await;
     }
 
     /// Makes later polls read a checkpoint, until the result is dropped.

@@ -3,7 +3,6 @@
 use std::num::NonZeroU16;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
@@ -14,9 +13,12 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
+use super::abandoned::AbandonedBatches;
 use super::batch::{Batch, Bound, Consumer};
-use super::poller::{CheckpointId, Poller, State};
-use super::{BatchConfig, BatchError, EventTable, abandoned};
+use super::lag::LagProbe;
+use super::poller::{CheckpointId, Obstacle, Poller, State};
+use super::retries::{Claim, FailedRow, Retries};
+use super::{BatchConfig, BatchError, EventTable};
 use crate::assignments::keyspace_id;
 use crate::connections::Connections;
 
@@ -34,9 +36,10 @@ pub struct ShardReader {
     connections: Weak<Connections>,
     group: Group,
     key: Key,
-    started_at: Instant,
+    abandoned: AbandonedBatches,
     /// `None` until the first batch.
     progress: Mutex<Option<Progress>>,
+    retries: Mutex<Retries>,
     is_replaced: AtomicBool,
 }
 
@@ -46,15 +49,6 @@ struct Progress {
     position: Option<i64>,
     /// How many batches before it started there too.
     repeats: u32,
-}
-
-/// How far a shard is behind its table.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Lag {
-    /// The table's highest ID minus the shard's position.
-    pub ids: u64,
-    /// How long rows have been unreadable, or the table unreachable.
-    pub held_back: Duration,
 }
 
 impl ShardReader {
@@ -82,6 +76,7 @@ impl ShardReader {
             keyspace: keyspace_id(group, guard.keyspace()),
             shard: guard.shard().get().into(),
         });
+        let abandoned = AbandonedBatches::new(config.idle_timeout);
         let consumer = Arc::new(Consumer {
             table: poller.table.clone(),
             column: poller.column.clone(),
@@ -89,6 +84,7 @@ impl ShardReader {
             guard,
             count,
             saved: Mutex::new(None),
+            claim: Mutex::new(None),
         });
         Ok(Self {
             poller,
@@ -98,8 +94,9 @@ impl ShardReader {
             connections: table.connections.clone(),
             group: group.clone(),
             key: lease.key.clone(),
-            started_at: Instant::now(),
+            abandoned,
             progress: Mutex::new(None),
+            retries: Mutex::default(),
             is_replaced: AtomicBool::new(false),
         })
     }
@@ -109,8 +106,8 @@ impl ShardReader {
         &self.poller.table
     }
 
-    /// Ends the shard's previous loop. A shard has one position, so two loops would each miss the
-    /// other's rows.
+    /// Ends the shard's previous loop, and takes over its record of failed batches. A shard has one
+    /// position, so two loops would each miss the other's rows.
     pub fn replace(&self, previous: &Self) -> Result<(), BatchError> {
         if previous.table() != self.table() {
             return Err(self.rejected(format!(
@@ -119,6 +116,8 @@ impl ShardReader {
             )));
         }
         previous.is_replaced.store(true, Ordering::Relaxed);
+        let retries = previous.retries.lock().clone();
+        *self.retries.lock() = retries;
         Ok(())
     }
 
@@ -132,38 +131,67 @@ impl ShardReader {
         })
     }
 
-    /// Returns the lag as of the latest poll, and polls if one is due. Returns `None` if the shard
-    /// can't read the table safely.
-    pub async fn lag(&self) -> Option<Lag> {
-        let lag = |state: &State| {
-            let text = state.consumers.positions.get(&self.checkpoint);
-            let Ok(position) = text.map(|text| self.position(text.as_deref(), state)).transpose()
-            else {
-                return Some(None);
-            };
-            let behind = state.horizon.highest().zip(position).map(|(highest, position)| {
-                highest.saturating_sub(position.unwrap_or(0)).try_into().unwrap_or(0)
-            });
-            Some(Some(Lag { ids: behind.unwrap_or(0), held_back: state.held_back() }))
-        };
-        self.poller.wait_for(lag).await.ok()?
+    /// Returns a probe for this shard's lag.
+    pub fn lag_probe(&self) -> LagProbe {
+        LagProbe { poller: self.poller.clone(), checkpoint: self.checkpoint.clone() }
+    }
+
+    /// Makes the batch that the work has failed on come again smaller, if it had claimed one (C9).
+    /// Returns the batch's row if there was only one.
+    pub fn work_failed(&self) -> Option<FailedRow> {
+        let claim = self.consumer.claim.lock().take()?;
+        let was_slow = self.warn_if_slow(&claim);
+        self.retries.lock().failed(claim, was_slow)
+    }
+
+    /// Returns whether an unfinished batch has outlasted the idle timeout. We log the advice, because
+    /// the handler often meets the closed session before we do, and ORMs replace our error.
+    fn warn_if_slow(&self, claim: &Claim) -> bool {
+        let elapsed = claim.claimed_at.elapsed();
+        let idle_timeout = self.consumer.config.idle_timeout;
+        let is_slow = elapsed >= idle_timeout;
+        if is_slow {
+            warn!(table = self.table(), key = %self.key, ids = claim.size, ?elapsed, ?idle_timeout,
+                "a batch failed after outlasting its idle timeout; if Postgres ended its session, \
+                 lower the batch's `limit`, or raise its idle timeout");
+        }
+        is_slow
     }
 
     async fn wait(self: Arc<Self>) -> Result<Batch, BatchError> {
-        let asked_at = Instant::now();
+        let Consumer { config, count, .. } = &*self.consumer;
         let saved = self.consumer.saved.lock().take();
+        let claim = self.consumer.claim.lock().take();
+        if let (Some(rolled_back), None) = (claim, saved) {
+            self.warn_if_slow(&rolled_back);
+        }
+        let is_first = self.progress.lock().is_none();
+        if is_first {
+            // A batch that has inserted into the table holds back the bound.
+            self.end_abandoned_batches().await?;
+            if let Some(key) = config.key.as_deref().filter(|_| count.get() > 1) {
+                self.poller.check_key(key).await;
+            }
+        }
+        let asked_at = Instant::now();
         let check = |state: &State| self.bound(state, asked_at, saved).transpose();
         let bound = self.poller.wait_for(check).await;
         let (position, bound) = bound.map_err(|error| self.rejected(with_causes(&error)))??;
-        let is_first = self.progress.lock().is_none();
-        if is_first && let Some(connections) = self.connections.upgrade() {
-            let Consumer { guard, config, .. } = &*self.consumer;
-            let deadline = self.started_at + config.idle_timeout;
-            let ended = abandoned::wait_until_ended(&connections, &**guard, &self.key, deadline);
-            ended.await.map_err(|error| self.rejected(with_causes(&error)))?;
+        if is_first {
+            // The previous owner's claim may have been in flight, and only ours fences it off.
+            self.end_abandoned_batches().await?;
         }
         self.record_batch(position);
-        Ok(Batch::new(self.consumer.clone(), bound))
+        let size = self.retries.lock().size(position, config.limit);
+        Ok(Batch::new(self.consumer.clone(), bound, size))
+    }
+
+    async fn end_abandoned_batches(&self) -> Result<(), BatchError> {
+        let Some(connections) = self.connections.upgrade() else {
+            return Ok(());
+        };
+        let ended = self.abandoned.wait_until_ended(&connections, &*self.consumer.guard, &self.key);
+        ended.await.map_err(|error| self.rejected(with_causes(&error)))
     }
 
     /// Warns of a loop that keeps rolling back without failing, which nothing else would log.
@@ -192,52 +220,43 @@ impl ShardReader {
             return Err(self.rejected(Self::REPLACED));
         }
         let consumers = &state.consumers;
-        let Some(stored) = consumers.positions.get(&self.checkpoint) else {
+        let Some(checkpoint) = consumers.positions.get(&self.checkpoint) else {
             return Ok(None);
         };
         let is_current = state.polled_at >= asked_at;
         if !is_current && saved.is_none() {
             return Ok(None);
         }
-        let stored = self.position(stored.as_deref(), state)?;
+        let stored = consumers.parse(checkpoint.as_deref()).map_err(|it| self.explain(&it))?;
         let position = if is_current { stored } else { saved };
         let Some(id) = state.horizon.safe().filter(|&safe| Some(safe) > position) else {
             return Ok(None);
         };
         let generation = state.horizon.generation().to_owned();
-        Ok(Some((position, Bound { id, generation, names: consumers.names.clone() })))
+        let names = consumers.names.clone();
+        Ok(Some((position, Bound { id, generation, names, checkpoint: checkpoint.clone() })))
     }
 
-    /// Parses the position that a poll has read, and fails if the shard can't continue from there.
-    fn position(&self, text: Option<&str>, state: &State) -> Result<Option<i64>, BatchError> {
-        if let Some(problem) = &state.consumers.problem {
-            return Err(self.rejected(problem));
-        }
-        let Some(text) = text else {
-            return Ok(None);
-        };
-        let reset = || {
-            let keyspace = self.consumer.guard.keyspace();
-            let group = &self.group;
-            format!(
-                "`coordinator checkpoint reset --all {keyspace} --to ID --live --group {group}`"
-            )
-        };
-        match (text.parse(), state.consumers.drawn) {
-            (Err(_), _) => Err(self.rejected(format!(
+    fn explain(&self, obstacle: &Obstacle<'_>) -> BatchError {
+        let keyspace = self.consumer.guard.keyspace();
+        let group = &self.group;
+        let reset = format!(
+            "`coordinator checkpoint reset --all {keyspace} --to ID --live --group {group}`"
+        );
+        self.rejected(match obstacle {
+            Obstacle::Table(problem) => (*problem).to_owned(),
+            Obstacle::NotAnId(text) => format!(
                 "the shard's checkpoint `{}` isn't an ID; use a keyspace for each consumer, or set \
-                 the position with {}",
-                excerpt(text),
-                reset()
-            ))),
-            (Ok(position), Some(drawn)) if position > drawn => Err(self.rejected(format!(
-                "the shard's position is {position}, but the sequence is at {drawn}, so new rows \
-                 would be skipped; the sequence was reset, or the checkpoint is newer than the \
-                 table, so move the position back with {}",
-                reset()
-            ))),
-            (Ok(position), _) => Ok(Some(position)),
-        }
+                 the position with {reset}",
+                excerpt(text)
+            ),
+            Obstacle::AboveSequence { position, drawn } => format!(
+                "stop the writers, or new rows will be skipped; the shard's position is \
+                 {position}, but the sequence is at {drawn}, because it was reset or the \
+                 checkpoint is newer than the table; then run {reset}, where ID is just below \
+                 the first row that still has to be handled (0 if the table has only new rows)"
+            ),
+        })
     }
 
     fn rejected(&self, problem: impl Into<String>) -> BatchError {

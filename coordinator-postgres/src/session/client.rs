@@ -105,8 +105,17 @@ impl Client {
     /// Pgpool-II mistakes a terminated backend for a server shutdown and starts a failover, unless
     /// it has seen the PID as a literal in a simple query.
     pub(crate) async fn terminate(&self, pid: i32, condition: &str) -> Result<(), Error> {
+        self.signal("pg_terminate_backend", pid, condition).await
+    }
+
+    /// Cancels a backend's statement if its row in `pg_stat_activity` meets `condition`.
+    pub(crate) async fn cancel(&self, pid: i32, condition: &str) -> Result<(), Error> {
+        self.signal("pg_cancel_backend", pid, condition).await
+    }
+
+    async fn signal(&self, function: &str, pid: i32, condition: &str) -> Result<(), Error> {
         let statement = format!(
-            "select pg_catalog.pg_terminate_backend({pid}) from pg_catalog.pg_stat_activity \
+            "select pg_catalog.{function}({pid}) from pg_catalog.pg_stat_activity \
              where pid = {pid} and {condition}"
         );
         self.batch_execute(&statement).await

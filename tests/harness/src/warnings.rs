@@ -37,6 +37,11 @@ impl Warnings {
         Self(receiver.expect("initialized above"))
     }
 
+    /// Returns how many warnings so far contain every string in `parts`.
+    pub fn count(&self, parts: &[&str]) -> usize {
+        self.0.borrow().iter().filter(|text| parts.iter().all(|part| text.contains(part))).count()
+    }
+
     /// Waits for a warning that contains every string in `parts`, and returns it.
     pub async fn until(&mut self, parts: &[&str], within: Duration) -> String {
         let texts = self.0.clone();

@@ -87,6 +87,10 @@ impl ShardLease {
         let owner = context.member_id.clone();
         let lease = Lease::new(key, owner, fence, served.store_id.clone());
         let drain_timeout = request.config.drain_timeout;
+        #[cfg(feature = "postgres")]
+        if item.is_none() {
+            served.table_readers.granted(shard, count);
+        }
         Arc::new(Self {
             state: Arc::new(tenure.window.lease(lease, tenure.backend.clone())),
             window: tenure.window.clone(),
@@ -150,6 +154,10 @@ impl ShardLease {
 
 impl Drop for ShardLease {
     fn drop(&mut self) {
+        #[cfg(feature = "postgres")]
+        if self.item.is_none() {
+            self.served.table_readers.released(self.shard);
+        }
         self.served.lease_dropped(self.id());
     }
 }

@@ -1,15 +1,17 @@
 //! Reports the lag of a keyspace's shards that consume a table.
 //!
-//! A shard counts for as long as this node owns it, even if its work is stuck or keeps failing.
+//! A shard counts for as long as this node owns it, even if its work is stuck, keeps failing, or
+//! hasn't started its loop yet.
 
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU16;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{Epoch, Keyspace, ShardId};
-use coordinator_postgres::__private::{Lag, ShardReader};
+use coordinator_postgres::__private::{Lag, LagProbe, ShardReader};
 use coordinator_postgres::BatchError;
 use tokio::time::Instant;
 
@@ -19,11 +21,23 @@ use crate::telemetry;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The latest reader of each of a keyspace's grants. A task reports on them while there are any.
+/// The latest reader of each of a keyspace's grants. A task reports on the shards from the first
+/// reader on, until this node owns none.
 pub(crate) struct TableReaders {
     context: Arc<Context>,
     keyspace: Keyspace,
-    entries: Mutex<BTreeMap<(ShardId, Epoch), Entry>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    entries: BTreeMap<(ShardId, Epoch), Entry>,
+    /// The number of leases on each shard. Every keyspace pays for this, so it is compact.
+    leases: Vec<u16>,
+    /// The latest reader's probe, which stands for the table. Set while the task runs.
+    table: Option<LagProbe>,
+    /// Probes for the owned shards that have no reader.
+    unstarted: BTreeMap<ShardId, LagProbe>,
 }
 
 struct Entry {
@@ -31,10 +45,31 @@ struct Entry {
     reader: Arc<ShardReader>,
 }
 
+/// A probe for each owned shard.
+struct Probes {
+    started: Vec<LagProbe>,
+    unstarted: Vec<LagProbe>,
+}
+
 impl TableReaders {
     pub(super) fn new(context: &Arc<Context>, keyspace: &Keyspace) -> Arc<Self> {
-        let entries = Mutex::default();
-        Arc::new(Self { context: context.clone(), keyspace: keyspace.clone(), entries })
+        let state = Mutex::default();
+        Arc::new(Self { context: context.clone(), keyspace: keyspace.clone(), state })
+    }
+
+    /// Counts a shard as owned until [`Self::released`].
+    pub(super) fn granted(&self, shard: ShardId, count: NonZeroU16) {
+        let leases = &mut self.state.lock().leases;
+        leases.resize(leases.len().max(count.get().into()), 0);
+        if let Some(leases) = leases.get_mut(usize::from(shard.get())) {
+            *leases = leases.saturating_add(1);
+        }
+    }
+
+    pub(super) fn released(&self, shard: ShardId) {
+        if let Some(leases) = self.state.lock().leases.get_mut(usize::from(shard.get())) {
+            *leases = leases.saturating_sub(1);
+        }
     }
 
     /// Replaces a grant's reader, which is then kept until `lease` is dropped.
@@ -44,23 +79,30 @@ impl TableReaders {
         lease: Weak<dyn Any + Send + Sync>,
         reader: Arc<ShardReader>,
     ) -> Result<(), BatchError> {
-        let mut entries = self.entries.lock();
-        if let Some(previous) = entries.get(&grant).filter(|it| it.lease.strong_count() > 0) {
+        let mut state = self.state.lock();
+        if let Some(previous) = state.entries.get(&grant).filter(|it| it.lease.strong_count() > 0) {
             reader.replace(&previous.reader)?;
         }
-        if entries.is_empty() {
+        if state.table.replace(reader.lag_probe()).is_none() {
             self.context.tasks.spawn_untracked(self.clone().run());
         }
-        entries.insert(grant, Entry { lease, reader });
+        state.entries.insert(grant, Entry { lease, reader });
         Ok(())
+    }
+
+    /// Returns a grant's latest reader.
+    pub(crate) fn get(&self, grant: (ShardId, Epoch)) -> Option<Arc<ShardReader>> {
+        let state = self.state.lock();
+        let entry = state.entries.get(&grant).filter(|it| it.lease.strong_count() > 0)?;
+        Some(entry.reader.clone())
     }
 
     async fn run(self: Arc<Self>) {
         let report = async {
             let mut last_lag = Lag::default();
             let mut readable_at = Instant::now();
-            while let Some(readers) = self.current() {
-                if let Some(lag) = highest_lag(readers).await {
+            while let Some(probes) = self.current() {
+                if let Some(lag) = probes.highest_lag().await {
                     last_lag = lag;
                     readable_at = Instant::now();
                     self.publish(lag);
@@ -72,16 +114,33 @@ impl TableReaders {
             }
         };
         if self.context.stopping.run_until_cancelled(report).await.is_none() {
-            self.entries.lock().clear();
+            *self.state.lock() = State::default();
         }
         self.publish(Lag::default());
     }
 
-    /// Forgets the shards that have moved, and returns the others' readers, if there are any.
-    fn current(&self) -> Option<Vec<Arc<ShardReader>>> {
-        let mut entries = self.entries.lock();
+    /// Forgets the shards that have moved, and returns the others' probes, if there are any.
+    fn current(&self) -> Option<Probes> {
+        let State { entries, leases, table, unstarted } = &mut *self.state.lock();
         entries.retain(|_, entry| entry.lease.strong_count() > 0);
-        (!entries.is_empty()).then(|| entries.values().map(|it| it.reader.clone()).collect())
+        let started: BTreeSet<_> = entries.keys().map(|(shard, _)| *shard).collect();
+        let template = table.as_ref()?;
+        let owned = leases.iter().zip(0..=u16::MAX).filter(|(leases, _)| **leases > 0);
+        *unstarted = owned
+            .map(|(_, shard)| ShardId::new(shard))
+            .filter(|shard| !started.contains(shard))
+            .map(|shard| {
+                (shard, unstarted.remove(&shard).unwrap_or_else(|| template.for_shard(shard)))
+            })
+            .collect();
+        if entries.is_empty() && unstarted.is_empty() {
+            *table = None;
+            return None;
+        }
+        Some(Probes {
+            started: entries.values().map(|it| it.reader.lag_probe()).collect(),
+            unstarted: unstarted.values().cloned().collect(),
+        })
     }
 
     fn publish(&self, lag: Lag) {
@@ -93,13 +152,20 @@ impl TableReaders {
     }
 }
 
-/// Returns `None` if the table is refused, in which case the shards' work fails.
-async fn highest_lag(readers: Vec<Arc<ShardReader>>) -> Option<Lag> {
-    let mut highest = Lag::default();
-    for reader in readers {
-        let lag = reader.lag().await?;
-        highest.ids = highest.ids.max(lag.ids);
-        highest.held_back = highest.held_back.max(lag.held_back);
+impl Probes {
+    /// Returns `None` if the table is refused, in which case the shards' work fails.
+    async fn highest_lag(self) -> Option<Lag> {
+        let mut lags = Vec::new();
+        for probe in self.started {
+            lags.push(probe.lag().await?);
+        }
+        // Such a shard may be using its checkpoint for something else.
+        for probe in self.unstarted {
+            lags.extend(probe.lag().await);
+        }
+        lags.into_iter().reduce(|highest, lag| Lag {
+            ids: highest.ids.max(lag.ids),
+            held_back: highest.held_back.max(lag.held_back),
+        })
     }
-    Some(highest)
 }

@@ -22,7 +22,9 @@ class Batch:
         """Fence a transaction, and provide the shard's next IDs in order. There may be none.
 
         Leaving the block without an exception saves the position after all of these IDs, and the
-        transaction can't commit before that. If it rolls back, the next batch has the IDs again.
+        transaction can't commit before that. If it rolls back, the next batch starts with the same
+        ID. It may have more IDs, or fewer if the work failed.
+
         `connection` is the same as for `fence`. At repeatable read or serializable, this must be
         the transaction's first query.
         """

@@ -1,5 +1,7 @@
 //! Consuming an application's table with `OwnedShard::batches`.
 
+mod abandoned;
+mod failures;
 mod keys;
 mod tables;
 mod transactions;

@@ -1,27 +1,33 @@
 //! The library behind Pgpool-II, with a standby that has stopped replaying (P30).
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use coordinator_core::{Backend, Guarantee, LeaseGuard as _};
 use coordinator_integration::postgres::client;
 use coordinator_node::postgres::{
-    Fence as _, FenceStatement, PostgresBackend, PostgresConfig, Spill,
+    BatchConfig, Fence as _, FenceStatement, PostgresBackend, PostgresConfig, Spill,
 };
 use coordinator_node::{Incoming, Node, ShardConfig, Topic};
 use coordinator_servers::skip::found;
 use coordinator_servers::{Binaries, Pgpool, Postgres, Template};
 use sqlx::PgPool;
 use tokio::time::timeout;
+use tokio_postgres::error::SqlState;
 
 use crate::postgres::store::{claim, granted, locks};
 use crate::postgres::waits::{LONG, until_rows};
 
 const NEWS: Topic<String> = Topic::new("news");
 
-fn start() -> Option<(Pgpool, Postgres)> {
+fn start_primary() -> Option<(PathBuf, Postgres)> {
     let program = found("pgpool", Pgpool::find())?;
     let binaries = found("postgres-bin", Binaries::find())?;
-    let primary = Postgres::start(&Template::make(binaries).unwrap(), &[]).unwrap();
+    Some((program, Postgres::start(&Template::make(binaries).unwrap(), &[]).unwrap()))
+}
+
+fn start() -> Option<(Pgpool, Postgres)> {
+    let (program, primary) = start_primary()?;
     Some((Pgpool::start(&program, &primary).unwrap(), primary))
 }
 
@@ -132,4 +138,39 @@ async fn terminating_a_session_does_not_start_a_failover() {
     writer.batch_execute("commit").await.unwrap_err();
     let log = pgpool.log();
     assert!(!log.contains("degenerate backend request"), "{log}");
+}
+
+/// C8: only the application goes through Pgpool-II, which therefore never sees the signal.
+#[tokio::test]
+async fn ending_an_abandoned_batch_does_not_start_a_failover() {
+    let Some((program, primary)) = start_primary() else {
+        return;
+    };
+    let backend = PostgresBackend::connect(PostgresConfig::new(primary.url())).await.unwrap();
+    let table = "create table events (id bigserial); insert into events default values";
+    client(&primary.url()).await.batch_execute(table).await.unwrap();
+    // Pgpool-II locks the table on the standby too, so the standby's copy must have it.
+    let pgpool = Pgpool::start(&program, &primary).unwrap();
+    let events = backend.event_table("events", "id");
+    let node = Node::builder("g").backend(backend).start().await.unwrap();
+    let mut shards = node.shards(ShardConfig::new("orders", 1)).await.unwrap();
+    let shard = timeout(LONG, shards.next()).await.unwrap().unwrap();
+    let next_batch = async |config| {
+        let mut batches = shard.batches(&events, config).unwrap();
+        timeout(LONG, batches.next()).await.unwrap().unwrap().unwrap()
+    };
+
+    let mut application = client(&pgpool.url()).await;
+    let mut tx = application.transaction().await.unwrap();
+    let _claimed = next_batch(BatchConfig::new()).await.claim_in(&mut tx).await.unwrap();
+    let successor = async {
+        let sleeping = "select from pg_stat_activity where wait_event = 'PgSleep'";
+        until_rows(&client(&primary.url()).await, sleeping, 1).await;
+        drop(next_batch(BatchConfig::new().idle_timeout(Duration::from_millis(1))).await);
+    };
+    let stuck = tx.batch_execute("select pg_sleep(60) from events for share");
+    let (stuck, ()) = tokio::join!(stuck, successor);
+    let log = pgpool.log();
+    assert!(!log.contains("degenerate backend request"), "{log}");
+    assert_eq!(stuck.unwrap_err().code(), Some(&SqlState::QUERY_CANCELED));
 }

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use coordinator_harness::{Postgres, Schema, Warnings};
 use coordinator_postgres::BatchConfig;
 
 use super::{Consumer, assert_fails, commit, consume, next};
 use crate::postgres::store::Store;
+use crate::postgres::waits::LONG;
 
 const TABLE: &str = "create domain {schema}.code as smallint; \
     create table {schema}.events (id bigserial primary key, account int, code {schema}.code, \
@@ -100,6 +102,33 @@ async fn unusable_settings_are_explained() {
         let batch = next(&mut batches(config).unwrap()).await.unwrap();
         assert_fails(commit(&batch, &mut consumer.session("").await).await, advice);
     }
+}
+
+#[tokio::test]
+async fn a_key_whose_equal_values_hash_differently_is_reported_once() {
+    let mut warnings = Warnings::listen();
+    let Some(server) = Postgres::start(&[]).await.unwrap() else {
+        return;
+    };
+    let table = "create extension citext; create domain email as citext; \
+        create collation loose (provider = icu, locale = 'und-u-ks-level2', deterministic = false); \
+        create table {schema}.events (id bigserial, plain text, login citext, email email, \
+            \"Name\" text collate loose); \
+        insert into {schema}.events (login) values ('ann'), ('Ann'), ('ANN'), ('aNN')";
+    let consumer = Consumer::start(Store::of(Schema::at(server.url())).await, 2, table).await;
+    for key in ["plain", "login", "email", "Name"] {
+        for shard in &consumer.shards {
+            drop(next(&mut shard.batches(&consumer.events, key).unwrap()).await.unwrap());
+        }
+    }
+    let schema = consumer.store.schema.name();
+    for (column, count) in [("plain", 0), ("login", 1), ("email", 1), ("\"Name\"", 1)] {
+        assert_eq!(warnings.count(&[schema, &format!("lower({column}::text)")]), count, "{column}");
+    }
+
+    let advice = warnings.until(&[schema, "lower(login"], LONG).await;
+    let config = BatchConfig::new().expression(advice.rsplit('`').nth(1).unwrap());
+    assert_divided(&consumer, config, "get_byte(sha256('ann'), 0) % 2").await;
 }
 
 #[tokio::test]

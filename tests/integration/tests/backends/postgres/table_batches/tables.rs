@@ -109,7 +109,9 @@ async fn a_reset_sequence_stops_the_shard_until_its_position_is_reset() {
         consumer.store.run(reset).await;
         assert_fails(next(&mut batches).await, "position is 5, but the sequence is at 0");
         consumer.insert(2).await;
-        assert_fails(next(&mut batches).await, "checkpoint reset --all balances");
+        for advice in ["`: stop the writers", "checkpoint reset --all balances", "where ID is"] {
+            assert_fails(next(&mut batches).await, advice);
+        }
         consumer.save(0, "0").await;
         assert_eq!(consume(&mut batches, &mut session).await.unwrap(), [1, 2], "{reset}");
     }

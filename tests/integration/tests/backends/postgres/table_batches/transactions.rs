@@ -117,29 +117,6 @@ async fn a_frozen_handler_does_not_block_the_next_owner() {
     assert_fails(commit(&batch, &mut consumer.session("").await).await, "superseded");
 }
 
-/// C8: the idle timeout doesn't run during a statement.
-#[tokio::test]
-async fn a_handler_that_froze_in_a_statement_is_terminated() {
-    let mut warnings = Warnings::listen();
-    let Some(consumer) = Consumer::with_rows(1).await else {
-        return;
-    };
-    let batch = next(&mut consumer.batches()).await.unwrap();
-    let mut frozen = consumer.session("create table {schema}.applied (id bigint)").await;
-    let pid: i32 = frozen.query_one("select pg_backend_pid()", &[]).await.unwrap().get(0);
-    let mut tx = frozen.transaction().await.unwrap();
-    let _claimed = batch.claim_in(&mut tx).await.unwrap();
-    let copy = consumer.store.sql("copy {schema}.applied from stdin");
-    let _unfinished = tx.copy_in::<_, &[u8]>(&copy).await.unwrap();
-
-    let config = BatchConfig::new().idle_timeout(Duration::from_secs(2));
-    let mut batches = consumer.shards[0].batches(&consumer.events, config).unwrap();
-    let mut session = consumer.session("").await;
-    let ids = timeout(LONG, consume(&mut batches, &mut session)).await;
-    assert_eq!(ids.expect("the frozen transaction ends").unwrap(), [1]);
-    warnings.until(&["terminated the session", &pid.to_string()], LONG).await;
-}
-
 #[tokio::test]
 async fn a_loop_that_never_commits_is_reported() {
     let mut warnings = Warnings::listen();
