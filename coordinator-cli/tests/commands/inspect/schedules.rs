@@ -233,14 +233,16 @@ async fn a_replacement_names_the_schedules_that_stay_paused() {
     let fleet = &scene.fleet;
     scene.add_overdue("old").await;
     scene.node.shutdown().await.unwrap();
-    fleet.assert_output("export backup.jsonl", 0, "").await;
+    let directory = tempfile::tempdir().unwrap();
+    let backup = directory.path().join("backup.jsonl").display().to_string();
+    fleet.assert_output(&format!("export {backup}"), 0, "").await;
     scene.add_overdue("newest").await;
     let warning = "will stay paused: newest; run `coordinator schedule resume --all` after";
     fleet
         .assert_outputs(&[
             ("schedule pause --all", 0, "paused `newest`"),
-            ("import --replace --dry-run backup.jsonl", 0, warning),
-            ("import --replace backup.jsonl", 0, warning),
+            (&format!("import --replace --dry-run {backup}"), 0, warning),
+            (&format!("import --replace {backup}"), 0, warning),
             ("schedule resume newest", 0, "resumed `newest`"),
         ])
         .await;
