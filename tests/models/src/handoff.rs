@@ -34,7 +34,8 @@ use super::clock::moment;
 use super::explore::Model;
 use super::outline::Outlined;
 use late::Late;
-use node::{Node, Process, RELATIVE, Run};
+pub(crate) use node::RELATIVE;
+use node::{Node, Process, Run};
 use store::Store;
 
 const MEMBERS: usize = 3;

@@ -23,7 +23,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::clock::{UNIT, duration, moment};
 use super::explore::Model;
 use super::outline::{Outline, Scale, Viewpoint};
-use node::{Call, Elected, Node, Process, RELATIVE, Stage};
+pub(crate) use node::RELATIVE;
+use node::{Call, Elected, Node, Process, Stage};
 use store::{NEVER, Store};
 
 /// The TTL, in units.

@@ -57,6 +57,8 @@
 //! Implement [`Model`] and list its budgets and planted defects in [`scopes`]. States are compared
 //! by their `Debug` output, so when you rename a machine field that holds a request number or a
 //! term, update that model's `RELATIVE` prefixes. Otherwise its state space becomes infinite.
+//! [`check_prefixes`] fails if one of them never matches, and runs before any search in
+//! `cargo xtask models`.
 
 mod clock;
 pub mod clockless;
@@ -67,6 +69,7 @@ pub mod handoff;
 pub mod lease;
 pub mod max_ttl;
 mod outline;
+mod prefixes;
 pub mod quarantine;
 pub mod releaser;
 pub mod scopes;
@@ -74,3 +77,4 @@ pub mod takeover;
 pub mod vote;
 
 pub use explore::{Counterexample, Explored, Model, explore};
+pub use prefixes::check_prefixes;

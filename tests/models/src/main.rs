@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Instant;
 
+use coordinator_models::check_prefixes;
 use coordinator_models::scopes::{Scope, all};
 
 fn main() -> ExitCode {
@@ -17,6 +18,10 @@ fn main() -> ExitCode {
     if scopes.is_empty() {
         eprintln!("models: no model name or fault budget contains `{wanted}`");
         return ExitCode::from(2);
+    }
+    if let Err(error) = check_prefixes() {
+        eprintln!("models: {error}");
+        return ExitCode::FAILURE;
     }
     scopes.reverse();
     let left = Mutex::new(scopes);

@@ -5,7 +5,7 @@
 //! request for request numbers, and the store's latest token for tokens. Shifting these values by a
 //! constant doesn't change the machine's behavior, so they are written as offsets.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::fmt::{Debug, Write};
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,6 +15,15 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// The horizon, in time steps. Deadlines beyond it are treated as never firing.
 const NEVER: u128 = 1 << 20;
+
+thread_local! {
+    static MATCHES: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Returns which prefixes have matched on this thread since the last call, as one bit per index.
+pub(super) fn take_matches() -> u64 {
+    MATCHES.take()
+}
 
 /// A relative value, which may differ between equivalent states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,7 +108,10 @@ impl Outline {
                 let (number, end) = digits(bytes, at);
                 let is_prefix = |it: &&str| bytes[..at].ends_with(it.as_bytes());
                 match (prefixes.iter().position(is_prefix), u64::try_from(number)) {
-                    (Some(base), Ok(number)) => marks.push(Mark::Number(base, number)),
+                    (Some(base), Ok(number)) => {
+                        MATCHES.set(MATCHES.get() | (1 << base));
+                        marks.push(Mark::Number(base, number));
+                    }
                     (Some(_) | None, _) => plain.extend(&bytes[at..end]),
                 }
                 end

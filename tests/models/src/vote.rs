@@ -18,6 +18,7 @@ mod node;
 use coordinator_core::machine::vote::{Event, Message};
 
 use super::explore::Model;
+pub(crate) use node::RELATIVE;
 use node::{InFlight, Node, Sent, name};
 
 const MEMBERS: usize = 3;

@@ -20,7 +20,7 @@ use crate::outline::{Fork, Outline, Outlined};
 
 /// The `Debug` prefixes that mark relative numbers. Ranked numbers come first, followed by request
 /// numbers.
-pub(super) const RELATIVE: &[&str] =
+pub(crate) const RELATIVE: &[&str] =
     &["Epoch(", "Incarnation(", "FencingToken(", "requests: ", "request: ", "in_flight: Some(("];
 
 impl Fork for ShardRunner {

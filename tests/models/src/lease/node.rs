@@ -50,7 +50,7 @@ fn rng() -> StdRng {
 
 /// The `Debug` prefixes of numbers that are relative to the store's newest token or to the newest
 /// request.
-pub(super) const RELATIVE: &[&str] =
+pub(crate) const RELATIVE: &[&str] =
     &["FencingToken(", "request: ", "requests: ", "in_flight: Some("];
 
 /// A running process.

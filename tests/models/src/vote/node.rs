@@ -17,7 +17,8 @@ use crate::clock::{duration, moment};
 use crate::outline::{Fork, Outline, Outlined};
 
 /// The `Debug` prefixes of relative numbers: first terms, then heartbeat numbers.
-const RELATIVE: &[&str] = &["term: ", "highest: ", "won_term: Some(", "seq: ", "rounds: {", "}, "];
+pub(crate) const RELATIVE: &[&str] =
+    &["term: ", "highest: ", "won_term: Some(", "seq: ", "rounds: {", "}, "];
 /// The number of leading entries in `RELATIVE` that identify terms.
 pub(super) const TERMS: usize = 3;
 
