@@ -1,5 +1,6 @@
 //! Checks the Markdown documents' links, examples and generated tables.
 
+mod backend_methods;
 mod bindings;
 mod doctests;
 mod figures;
