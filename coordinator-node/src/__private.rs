@@ -21,7 +21,7 @@ use crate::shards::failing::FailingWork;
 pub use crate::shards::failing::Problem;
 pub use crate::shards::{
     consume_with_json_checkpoint, forward_shards, item_failed, item_finished, item_progress,
-    local_source,
+    local_source, next_until,
 };
 
 /// Tells the node that its caller begins to stop work at 70% of the TTL.

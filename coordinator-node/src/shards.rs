@@ -7,6 +7,7 @@
 mod batches;
 mod checkpoint;
 mod consumer;
+mod deferred_save;
 mod document_cache;
 pub(crate) mod failing;
 mod guard;
@@ -28,7 +29,7 @@ use coordinator_core::{BoxError, Keyspace, Layout};
 
 #[cfg(feature = "postgres")]
 pub use batches::Batches;
-pub use consumer::{ConsumeError, TopicConsumer, consume_with_json_checkpoint};
+pub use consumer::{ConsumeError, TopicConsumer, consume_with_json_checkpoint, next_until};
 pub use guard::{DenseShard, OwnedShard};
 #[cfg(feature = "schedule")]
 pub(crate) use item_source::Fetch;

@@ -3,6 +3,7 @@
 mod data_loss;
 mod lag;
 mod poison;
+mod save_every;
 mod sharded;
 
 use std::time::Duration;

@@ -3,9 +3,11 @@
 //! The consumer borrows the shard's guard, and a handoff waits for that guard. It therefore lives in
 //! a task that ends with the lease, even if the host never closes the stream.
 
+use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
-use coordinator_node::__private::consume_with_json_checkpoint;
+use coordinator_node::__private::{consume_with_json_checkpoint, next_until};
 use coordinator_node::{Bytes, Incoming, Topic, TopicConsumer};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -22,14 +24,20 @@ pub(crate) struct Consumer {
 
 impl Consumer {
     /// Starts the task, which reports any failure to subscribe in its first reply.
-    pub(crate) fn start(held: Arc<HeldLease>, topic: Topic, closed: CancellationToken) -> Self {
+    pub(crate) fn start(
+        held: Arc<HeldLease>,
+        topic: Topic,
+        save_every: Duration,
+        closed: CancellationToken,
+    ) -> Self {
         let (requests, received) = mpsc::channel(1);
-        let serve = closed.run_until_cancelled_owned(serve(held.clone(), topic, received));
+        let serve =
+            closed.run_until_cancelled_owned(serve(held.clone(), topic, save_every, received));
         tokio::spawn(held.ended.clone().run_until_cancelled_owned(serve));
         Self { held, requests }
     }
 
-    /// Saves the previous item's position and returns the next item, or `None` at the end.
+    /// Marks the previous item as handled, and returns the next item, or `None` at the end.
     pub(crate) async fn next(&self) -> Next {
         let (reply, next) = oneshot::channel();
         // If the task has ended, this drops `reply`.
@@ -41,12 +49,14 @@ impl Consumer {
 async fn serve(
     held: Arc<HeldLease>,
     topic: Topic,
+    save_every: Duration,
     mut requests: mpsc::Receiver<oneshot::Sender<Next>>,
 ) {
     let guard = held.guard();
     let mut consumer = match guard.as_deref() {
         Ok(Guard::Shard(shard)) => {
-            consume_with_json_checkpoint(shard, &topic).await.map_err(Error::from)
+            let consumer = consume_with_json_checkpoint(shard, &topic).await;
+            consumer.map(|it| it.save_every(save_every)).map_err(Error::from)
         }
         Ok(_) => Err(requires("a shard")),
         Err(error) => Err(error.clone()),
@@ -62,6 +72,6 @@ async fn serve(
 
 async fn advance(held: &HeldLease, consumer: &mut TopicConsumer<'_, Bytes>) -> Next {
     // The node doesn't know when the host stops a service, and that must not skip the save.
-    consumer.save().await?;
-    Ok(held.until_drain(Box::pin(consumer.next())).await?.transpose()?.flatten())
+    let stop = async { drop(held.until_drain(pending::<()>()).await) };
+    Ok(Box::pin(next_until(consumer, stop)).await?)
 }

@@ -367,8 +367,8 @@ pub(crate) enum Source {
         others_only: Option<bool>,
         capacity: Option<u32>,
     },
-    /// Messages and gaps after a shard's checkpoint. Each `next` saves the previous item's position.
-    Consumer { lease: Handle, topic: String },
+    /// Messages and gaps after a shard's checkpoint. Each `next` marks the previous item as handled.
+    Consumer { lease: Handle, topic: String, save_every: Option<Seconds> },
     /// The member list, now and after each change.
     Members,
     /// `{leader, token}` when a term starts, and null when it ends.

@@ -62,9 +62,11 @@ impl Stream {
                     requests.buffer_unordered(MAX_SUBSCRIBING).try_collect().await?;
                 subscriptions.map(json::incoming).boxed()
             }
-            Source::Consumer { lease, topic } => {
+            Source::Consumer { lease, topic, save_every } => {
+                let save_every = save_every.map(Into::into).unwrap_or_default();
                 let shard = leases.get(lease)?;
-                let consumer = Consumer::start(shard, Topic::named(topic), closed.clone());
+                let consumer =
+                    Consumer::start(shard, Topic::named(topic), save_every, closed.clone());
                 return Ok(Self { reader: Reader::Consumer(consumer), closed });
             }
             Source::Members => members(node),

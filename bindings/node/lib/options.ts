@@ -207,6 +207,16 @@ export interface ShardOptions extends HandoffOptions {
   count?: number
 }
 
+/** Options for a shard's `consume`. */
+export interface ConsumeOptions {
+  /**
+   * Saves at most once in this many milliseconds, instead of after every message. This is much
+   * faster, but a crash repeats every message since the last save. A drain, an exception or `break`
+   * still saves the last handled message.
+   */
+  saveEvery?: number
+}
+
 /** Options for a shard's `batches`. */
 export interface BatchOptions {
   /**

@@ -7,8 +7,8 @@ import { decodeIncoming, type Gap, type Message } from './bus.js'
 import { InvalidError } from './errors.js'
 import { fence, type PostgresClient, type QueryFunction } from './fence.js'
 import { Lease } from './lease.js'
-import type { BatchOptions } from './options.js'
-import { BATCHES, convert } from './schemas.js'
+import type { BatchOptions, ConsumeOptions } from './options.js'
+import { BATCHES, CONSUME, convert } from './schemas.js'
 import { Stream } from './stream.js'
 
 /** A fixed list of item names, or a function that returns the current list. */
@@ -92,8 +92,9 @@ export class Shard extends CheckpointedLease {
    * The loop throws `LeaseLostError` if the lease is lost. It throws `InvalidError` if the keyspace
    * has several shards, the bus isn't durable, or the checkpoint isn't a cursor of this bus.
    */
-  consume(topic: string): AsyncIterable<Message | Gap> {
-    const consumer = { lease: this.handle, topic: text(topic, 'topic') }
+  consume(topic: string, options?: ConsumeOptions): AsyncIterable<Message | Gap> {
+    const lease = this.handle
+    const consumer = { ...convert(CONSUME, options), lease, topic: text(topic, 'topic') }
     // Each loop starts from the checkpoint, so that it never continues past a failed message.
     const open = () => new Stream(this.bridge, { consumer }, undefined, decodeIncoming).tie(this)
     return { [Symbol.asyncIterator]: open }

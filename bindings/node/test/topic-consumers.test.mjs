@@ -9,6 +9,8 @@ import { loseLease } from 'coordinator-fleet/testing'
 import { firstResult, gate, next, setting, test, until } from './support/harness.mjs'
 import { REDIS, useRedis } from './support/stores.mjs'
 
+const HOUR = 3_600_000
+
 const durable = t => t.connect({ url: `${t.url}?durable=true` })
 const onShard = (node, work, count = 1) =>
   firstResult(run => node.shards('shipping', { count }, run), work)
@@ -73,6 +75,42 @@ test('stopping the service saves the current message, and leaves the backlog', a
     assert.equal(await first(shard), '2')
   })
 })
+
+test('saveEvery never skips the message that ended a loop', async t => {
+  const node = await durable(t)
+  await publish(node, '1', '2', '3', '4')
+  await onShard(node, async shard => {
+    const orders = shard.consume('orders', { saveEvery: HOUR })
+    await assert.rejects(async () => {
+      for await (const { text } of orders) if (text === '2') throw new Error('failed')
+    }, /failed/)
+    const seen = []
+    for await (const { text } of orders) if (seen.push(text) === 2) break
+    assert.deepEqual(seen, ['2', '3'])
+    assert.equal(await first(shard), '3')
+    assert.throws(() => shard.consume('orders', { saveEvery: -1 }), /saveEvery/)
+  })
+})
+
+for (const ending of ['continue', 'break']) {
+  test(`saveEvery repeats no handled message after a handoff and a ${ending}`, async t => {
+    const node = await t.connect({ url: `${t.url}?durable=true`, metrics: true })
+    await publish(node, '1', '2', '3', '4')
+    const handling = gate()
+    const service = node.shards('shipping', { count: 1 }, async shard => {
+      for await (const { text } of shard.consume('orders', { saveEvery: HOUR })) {
+        if (text !== '3') continue
+        handling.resolve()
+        await shard.waitForDrain()
+        if (ending === 'break') break
+      }
+    })
+    await handling
+    assert.doesNotMatch(await node.metrics(), /operation="save"/)
+    await service.stop({ drain: true })
+    assert.equal(await onShard(await durable(t), first), ending === 'break' ? '3' : '4')
+  })
+}
 
 test('the checkpoints of a hand-written loop are read', async t => {
   const node = await durable(t)

@@ -57,7 +57,7 @@ BREAKS_SINCE_0_1_5 = {
 }
 # These only affect what 0.1.6 added.
 BREAKS_SINCE_0_1_6 = {
-    "removed method": (r"def consume\(self", "def _consume(self", r"Shard\.consume: was removed"),
+    "removed method": (r"def consume\(", "def _consume(", r"Shard\.consume: was removed"),
 }
 # Only the call forms depend on this.
 INVARIANT_LOCK = (r", covariant=True", "")

@@ -8,6 +8,7 @@ import re
 import subprocess
 import threading
 import time
+from datetime import timedelta
 
 import pytest
 
@@ -122,6 +123,85 @@ def test_stopping_the_service_saves_the_current_message_and_leaves_the_backlog(u
     assert text == "2"
     # A hand-written loop can resume from the same checkpoint.
     assert checkpoint == seen[0].cursor
+
+
+def test_save_every_never_skips_the_message_that_ended_a_loop(url):
+    def work(shard):
+        orders, seen = shard.consume("orders", save_every=3600), []
+        for message in orders:
+            seen.append(message.text)
+            if message.text == "2":
+                break
+        # This loop stays open, as it does while a traceback refers to it.
+        left_open = iter(orders)
+        seen += [next(left_open).text, next(left_open).text]
+        return [*seen, first(shard)]
+
+    with sync.Node(durable(url), group="test") as node:
+        for text in "1234":
+            node.publish("orders", text)
+        assert on_shard(node, work) == ["1", "2", "2", "3", "3"]
+
+
+async def test_save_every_repeats_only_the_failed_message(url):
+    seen = asyncio.Queue()
+    failures = [RuntimeError("try again")]
+    async with connect(durable(url), group="test") as node:
+        for text in "1234":
+            await node.publish("orders", text)
+
+        @node.shards("shipping", count=1)
+        async def consume(shard):
+            async for message in shard.consume("orders", save_every=3600):
+                seen.put_nowait(message.text)
+                if message.text == "3" and failures:
+                    raise failures.pop()
+
+        assert [await soon(seen.get()) for _ in range(5)] == list("12334")
+
+
+@on("memory", "postgres", "redis")
+@pytest.mark.parametrize(("breaks", "expected"), [(False, "4"), (True, "3")])
+def test_save_every_repeats_no_handled_message_after_a_handoff(url, breaks, expected):
+    handling = threading.Event()
+    with sync.Node(durable(url), group="test", metrics=True) as node:
+        for text in "1234":
+            node.publish("orders", text)
+
+        @node.shards("shipping", count=1)
+        def consume(shard):
+            for message in shard.consume("orders", save_every=3600):
+                if message.text == "3":
+                    handling.set()
+                    shard.wait_for_drain()
+                    if breaks:
+                        break
+
+        assert handling.wait(DEADLINE)
+        assert 'operation="save"' not in node.metrics()
+
+    with sync.Node(durable(url), group="test") as successor:
+        assert on_shard(successor, first) == expected
+
+
+def test_save_every_saves_while_the_loop_waits(url):
+    with sync.Node(durable(url), group="test", metrics=True) as node:
+        node.publish("orders", "1")
+
+        @node.shards("shipping", count=1)
+        def consume(shard):
+            for _ in shard.consume("orders", save_every=timedelta(milliseconds=50)):
+                pass
+
+        block_until(lambda: 'operation="save"' in node.metrics())
+
+
+@pytest.mark.parametrize("interval", [-1, float("nan"), "1s"])
+def test_a_bad_save_every_is_invalid(url, interval):
+    with sync.Node(durable(url), group="test") as node:
+        error = on_shard(node, lambda shard: list(shard.consume("orders", save_every=interval)))
+    assert isinstance(error, Invalid)
+    assert "save_every" in str(error)
 
 
 def test_the_checkpoints_of_a_hand_written_loop_are_read(url):

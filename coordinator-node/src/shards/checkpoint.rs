@@ -17,7 +17,7 @@ use tokio::sync::SemaphorePermit;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, warn};
 
-use super::OwnedShard;
+use super::{OwnedShard, deferred_save};
 use crate::errors::SaveError;
 use crate::runtime::backend_call::CALL_TIMEOUT;
 use crate::runtime::context::EarlyStop;
@@ -76,11 +76,18 @@ impl OwnedShard {
         let position = Position::new(position.to_string());
         let lease = self.lease.clone();
         let number = self.lease.served.next_save();
-        async move {
-            let ended = spawn_save(lease.clone(), number, position).await;
-            outcome(&lease, ended)
-        }
+        save_numbered(lease, number, position)
     }
+}
+
+/// Saves `position`, unless a save with a higher number has landed.
+pub(super) async fn save_numbered(
+    lease: Arc<ShardLease>,
+    number: u64,
+    position: Position,
+) -> Result<(), SaveError> {
+    let ended = spawn_save(lease.clone(), number, position).await;
+    outcome(&lease, ended)
 }
 
 // These two aren't generic or async, so that the application's crate doesn't compile the tasks.
@@ -89,7 +96,10 @@ fn spawn_claim(lease: Arc<ShardLease>) -> Handle<Result<Option<Position>, SaveEr
     let purpose =
         if lease.claimed.load(Ordering::Acquire) { Purpose::Progress } else { Purpose::Startup };
     let tasks = lease.served.context.tasks.clone();
-    tasks.spawn(async move { claim(&lease, purpose).await })
+    tasks.spawn(async move {
+        deferred_save::flush(&lease).await?;
+        claim(&lease, purpose).await
+    })
 }
 
 fn spawn_save(

@@ -5,8 +5,11 @@ mod position;
 mod source;
 
 use std::fmt;
+use std::future::pending;
 use std::num::NonZeroU16;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator_core::__private::excerpt;
 use coordinator_core::{
@@ -52,8 +55,9 @@ use source::{Item, Reader, Source};
 /// ```
 ///
 /// A graceful handoff neither skips nor repeats a stored message. After a crash or a lost lease, the
-/// next owner repeats the message that was being handled. A message from a publisher whose bus isn't
-/// durable has no cursor, so it is delivered at most once and leaves the position unchanged.
+/// next owner repeats the message that was being handled. That costs one write for each message, which
+/// [`save_every`](Self::save_every) avoids. A message from a publisher whose bus isn't durable has no
+/// cursor, so it is delivered at most once and leaves the position unchanged.
 #[must_use = "does nothing unless you call `next`"]
 pub struct TopicConsumer<'a, T> {
     shard: &'a OwnedShard,
@@ -108,6 +112,14 @@ pub async fn consume_with_json_checkpoint<'a, T: Payload>(
     TopicConsumer::open(shard, Source::Whole(topic), Format::JsonString).await
 }
 
+/// Like [`TopicConsumer::next`], but also treats the completion of `stop` as a request to drain.
+pub async fn next_until<T: Payload>(
+    consumer: &mut TopicConsumer<'_, T>,
+    stop: impl Future<Output = ()>,
+) -> Result<Option<Incoming<T>>, ConsumeError> {
+    consumer.next_until(stop).await
+}
+
 impl<'a, T: Payload> TopicConsumer<'a, T> {
     async fn open(
         shard: &'a OwnedShard,
@@ -137,6 +149,29 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
         Ok(Self { shard, reader, first_gap, position })
     }
 
+    /// Saves the position at most once per `interval`, instead of after every message. This is much
+    /// faster on a backlog, but a crash or a lost lease repeats every message since the last save.
+    ///
+    /// The position is saved when the interval ends, even while the loop is waiting or busy, and on a
+    /// drain. If you leave the loop early, the last handled message is saved, never the current one.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use coordinator_node::{ConsumeError, OwnedShard, Topic};
+    /// # const CLICKS: Topic<String> = Topic::new("clicks");
+    /// # async fn count(shard: OwnedShard) -> Result<(), ConsumeError> {
+    /// let mut clicks = shard.consume(&CLICKS).await?.save_every(Duration::from_secs(1));
+    /// while let Some(click) = clicks.next().await? {
+    ///     println!("{click:?}");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn save_every(mut self, interval: Duration) -> Self {
+        self.position.interval = interval;
+        self
+    }
+
     /// Saves the position of the previous item, and then waits for the next one. Returns `None` when
     /// the work should drain. Waiting counts as progress. Cancel safe.
     ///
@@ -148,19 +183,35 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
     /// Returns [`ConsumeError::Lost`] if this member no longer owns the shard. While the store is
     /// unavailable, this delivers nothing and retries the save, as [`OwnedShard::save`] does.
     pub async fn next(&mut self) -> Result<Option<Incoming<T>>, ConsumeError> {
+        self.next_until(pending()).await
+    }
+
+    async fn next_until(
+        &mut self,
+        stop: impl Future<Output = ()>,
+    ) -> Result<Option<Incoming<T>>, ConsumeError> {
+        let mut stop = pin!(stop);
         let incoming = loop {
-            self.save().await?;
+            self.position.finish(self.shard).await?;
             self.position.awaiting(self.shard);
-            let read = async {
+            let item = async {
                 match self.first_gap.take() {
                     Some(gap) => Some(Item::Incoming(Incoming::Gap(gap))),
                     None => self.reader.next().await,
+                }
+            };
+            let read = async {
+                tokio::select! {
+                    biased;
+                    () = &mut stop => None,
+                    item = item => item,
                 }
             };
             match self.shard.until_drain(read).await.flatten() {
                 Some(Item::Incoming(incoming)) => break incoming,
                 Some(Item::Progress(cursor)) => self.position.advance(cursor),
                 None => {
+                    self.position.flush(self.shard).await?;
                     self.shard.state().lease()?;
                     return Ok(None);
                 }
@@ -186,13 +237,15 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
         Ok(Some(incoming))
     }
 
-    /// Saves the position of the item that [`next`](Self::next) last returned. You only need this to
-    /// leave the loop after a message without receiving it again. Cancel safe.
+    /// Saves the position of the item that [`next`](Self::next) last returned, without waiting for
+    /// [`save_every`](Self::save_every). You only need this to leave the loop after a message without
+    /// receiving it again. Cancel safe.
     ///
     /// # Errors
     /// Fails as [`OwnedShard::save`] does.
     pub async fn save(&mut self) -> Result<(), ConsumeError> {
-        Ok(self.position.save(self.shard).await?)
+        self.position.finish(self.shard).await?;
+        Ok(self.position.flush(self.shard).await?)
     }
 }
 

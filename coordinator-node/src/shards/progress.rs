@@ -2,8 +2,10 @@
 //!
 //! Only the store knows, because a position can be saved in the application's own transaction.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::deferred_save;
 use super::failing::PositionDigest;
 use super::keyspace::ShardLease;
 use crate::runtime::backend_call::call_within;
@@ -24,7 +26,7 @@ pub struct Progress {
 impl Progress {
     /// Compares the checkpoint with the one at the previous failure. Gives up if the work is asked to
     /// drain, because it won't be restarted then.
-    pub(super) async fn check(lease: &ShardLease, ran_for: Duration) -> Self {
+    pub(super) async fn check(lease: &Arc<ShardLease>, ran_for: Duration) -> Self {
         let saves_count = lease.take_consumer_mark() || ran_for >= MIN_RUN_TIME;
         let previous = lease.served.failing.last_checkpoint(lease.work());
         // Box the future, so that it doesn't inflate the task of every healthy shard.
@@ -50,7 +52,8 @@ impl Progress {
 }
 
 /// Reads only the position, because a new grant raises the fence without any progress.
-async fn read(lease: &ShardLease) -> Option<PositionDigest> {
+async fn read(lease: &Arc<ShardLease>) -> Option<PositionDigest> {
+    deferred_save::flush(lease).await.ok()?;
     let context = &lease.served.context;
     let store = context.backend.checkpoints.as_deref()?;
     let keyspace = &lease.checkpoint_keyspace;

@@ -284,6 +284,7 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("U30", "only Redis has log metadata that expires; its tests cover the renewal"),
     ("U31", "it only affects a gauge and a warning, which the node's consumer tests check"),
     ("U32", "the simulation runs without a message log; the node's consumer tests cover the rule"),
+    ("U33", "the simulation runs without a message log; the node's consumer tests cover the rule"),
     (
         "F3",
         "the memory backend has no transactions; a test of blocking by fenced transactions \

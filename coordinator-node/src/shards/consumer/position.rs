@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use coordinator_core::__private::excerpt;
 use coordinator_core::{Cursor, Keyspace, Start};
@@ -36,7 +37,9 @@ pub(super) struct Position {
     lease: Weak<ShardLease>,
     consumed: Arc<ConsumedTopic>,
     format: Format,
-    /// The checkpoint, exactly as stored.
+    /// How long a save can be deferred.
+    pub(super) interval: Duration,
+    /// The checkpoint, exactly as it is stored once any deferred save has landed.
     stored: Option<String>,
     /// Set if the store may have lost the checkpoint, until a new one is saved.
     loss: Option<LossMark>,
@@ -66,7 +69,15 @@ impl Position {
             Loaded::Lost(mark) => (None, Some(mark)),
         };
         let lease = Arc::downgrade(&shard.lease);
-        Ok(Self { lease, consumed, format, stored, loss, current: Current::Done })
+        Ok(Self {
+            lease,
+            consumed,
+            format,
+            interval: Duration::ZERO,
+            stored,
+            loss,
+            current: Current::Done,
+        })
     }
 
     pub(super) fn was_lost(&self) -> bool {
@@ -108,8 +119,9 @@ impl Position {
         self.current = Current::Saving(cursor);
     }
 
-    /// Saves the cursor of the last item, which has been handled. Cancel safe.
-    pub(super) async fn save(&mut self, shard: &OwnedShard) -> Result<(), SaveError> {
+    /// Records that the last item has been handled, and saves its cursor unless that can be deferred.
+    /// Cancel safe.
+    pub(super) async fn finish(&mut self, shard: &OwnedShard) -> Result<(), SaveError> {
         let cursor = match &self.current {
             Current::Done => return Ok(()),
             Current::Handling(cursor) => cursor.clone(),
@@ -118,7 +130,18 @@ impl Position {
         if let Some(cursor) = &cursor {
             let text = self.format.write(cursor);
             self.current = Current::Saving(cursor.clone());
-            shard.save(&text).await?;
+            // A loss is only settled by a stored position (U32).
+            if self.interval.is_zero() || self.loss.is_some() {
+                shard.save(&text).await?;
+            } else {
+                let deferred = &self.consumed.deferred;
+                deferred.defer(
+                    &shard.lease,
+                    coordinator_core::Position::new(text.clone()),
+                    self.interval,
+                );
+                deferred.flush_if_due(&shard.lease).await?;
+            }
             self.stored = Some(text);
             if let Some(mark) = self.loss.take() {
                 shard.lease.served.losses.lock().settle(shard.id(), mark);
@@ -128,10 +151,16 @@ impl Position {
         self.current = Current::Done;
         Ok(())
     }
+
+    /// Saves the cursor of the last finished item now, if it was deferred. Cancel safe.
+    pub(super) async fn flush(&self, shard: &OwnedShard) -> Result<(), SaveError> {
+        self.consumed.deferred.flush(&shard.lease).await
+    }
 }
 
 impl Drop for Position {
     fn drop(&mut self) {
+        self.consumed.deferred.hurry();
         if let Current::Handling(Some(cursor)) = &self.current
             && let Some(lease) = self.lease.upgrade()
             && lease.state.lease().is_ok()

@@ -7,6 +7,7 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::{Cursor, Moment, Topic};
 
 use crate::lease::LeaseState;
+use crate::shards::deferred_save::DeferredSave;
 
 /// How long a restarted consumer can wait for the item that it failed on before we conclude that the
 /// item is gone. A gap or a message that isn't stored may not come again.
@@ -15,11 +16,12 @@ const REDELIVERY: Duration = Duration::from_secs(5);
 /// The topic whose cursor a consumer keeps in a shard's checkpoint.
 pub(crate) struct ConsumedTopic {
     pub(crate) topic: Topic,
+    pub(crate) deferred: Arc<DeferredSave>,
     lease: Arc<LeaseState>,
     unhandled: Mutex<Option<Unhandled>>,
 }
 
-/// An item that the work has been given, and that hasn't been saved.
+/// An item that the work has been given, and hasn't finished.
 struct Unhandled {
     cursor: Option<Cursor>,
     first_delivered: Moment,
@@ -32,7 +34,7 @@ struct Unhandled {
 
 impl ConsumedTopic {
     pub(super) fn new(topic: Topic, lease: Arc<LeaseState>) -> Self {
-        Self { topic, lease, unhandled: Mutex::default() }
+        Self { topic, deferred: Arc::default(), lease, unhandled: Mutex::default() }
     }
 
     /// Records that the consumer is waiting for an item.

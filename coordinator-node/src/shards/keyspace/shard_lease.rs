@@ -128,6 +128,10 @@ impl ShardLease {
         })
     }
 
+    pub(crate) fn consumed_topic(&self) -> Option<&ConsumedTopic> {
+        self.consumed_topic.get().map(Arc::as_ref)
+    }
+
     /// Declares that a built-in consumer saves the current attempt's position. It only saves what has
     /// been handled, so a new position is progress however soon the attempt fails (N6).
     pub(crate) fn mark_consumer(&self) {

@@ -98,9 +98,9 @@ def topic(
     return encode("open", topic={"topic": name, "start": start, **options}), _incoming
 
 
-def consumer(shard: BaseLease[SessionT], name: str) -> Source[Message | Gap]:
+def consumer(shard: BaseLease[SessionT], name: str, **options: object) -> Source[Message | Gap]:
     """Describe a shard's topic consumer."""
-    return encode("open", consumer={"lease": shard._handle, "topic": name}), _incoming
+    return encode("open", consumer={"lease": shard._handle, "topic": name, **options}), _incoming
 
 
 def to_bytes(payload: object) -> bytes:

@@ -165,7 +165,7 @@ class Run(Lease, BaseRun["ThreadSession"]):
 class Shard(_Checkpointed, BaseShard["ThreadSession"]):
     """A lease on one shard of a keyspace, with a checkpoint."""
 
-    def consume(self, topic: str) -> Iterable[Message | Gap]:
+    def consume(self, topic: str, *, save_every: Duration | None = None) -> Iterable[Message | Gap]:
         """Loop over a durable topic from this shard's checkpoint, until the work should drain.
 
         Each message's position is saved when the loop asks for the next one, so finish with a
@@ -174,8 +174,15 @@ class Shard(_Checkpointed, BaseShard["ThreadSession"]):
 
         The loop raises `LeaseLost` if the lease is lost. It raises `Invalid` if the keyspace has
         several shards, the bus isn't durable, or the checkpoint isn't a cursor of this bus.
+
+        Args:
+            topic: The topic's name.
+            save_every: Save at most once in this many seconds, instead of after every message. This
+                is much faster, but a crash repeats every message since the last save. A drain, an
+                exception or `break` still saves the last handled message.
         """
-        return Reopening(lambda: self.until_drain(Stream(self._session, consumer(self, topic))))
+        source = consumer(self, topic, save_every=save_every)
+        return Reopening(lambda: self.until_drain(Stream(self._session, source)))
 
     def batches(
         self,
