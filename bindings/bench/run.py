@@ -13,6 +13,7 @@ from typing import TypeVar
 from contenders import AFTER_ASYNCIO, OURS, PEERS, TTL, Contender, Worker, start
 from measurements import contention, failover, lock_cost
 from report import table
+from topic_consumers import topic_backlog
 
 T = TypeVar("T")
 
@@ -98,6 +99,7 @@ GROUPS: dict[str, tuple[Callable[[int], None], int]] = {
     "handoffs": (handoffs, 3),
     "failover": (clean_failover, 11),
     "kill": (crash_failover, 5),
+    "consume": (topic_backlog, 5),
     "import": (imports, 11),
 }
 

@@ -59,6 +59,8 @@ mod sharded_topic;
 #[cfg(unix)]
 mod sqlite;
 #[cfg(unix)]
+mod topic_consumer;
+#[cfg(unix)]
 mod usage;
 
 #[cfg(unix)]

@@ -25,7 +25,10 @@ use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill};
 
 pub(crate) use self::baseline_lock::BaselineLock;
 use crate::run::{Effort, Group};
-use crate::{crowd, exec_shards, growth, idle_set, items, schedules, semaphore, sharded_topic};
+use crate::{
+    crowd, exec_shards, growth, idle_set, items, schedules, semaphore, sharded_topic,
+    topic_consumer,
+};
 
 /// Production settings, plus a higher connection limit and the statement statistics that the idle
 /// benchmarks need.
@@ -115,6 +118,10 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("shards/topic", |bench| {
         let url = format!("{}&spill=always", bench.namespace("sharded_topic"));
         Box::pin(sharded_topic::measure(bench.effort, url))
+    }),
+    ("shards/consume", |bench| {
+        let url = format!("{}&spill=always", bench.namespace("topic_consumer"));
+        Box::pin(topic_consumer::measure(bench.effort, url))
     }),
     ("table/backlog", |bench| Box::pin(event_table::backlog(bench))),
     ("table/delay", |bench| Box::pin(event_table::delay(bench))),
