@@ -302,9 +302,11 @@ impl Command {
                 Access::Own
             }
             Self::Resize(_)
-            | Self::Checkpoint(checkpoint::Command::Reset(_) | checkpoint::Command::Delete(_)) => {
-                Access::Intervene
-            }
+            | Self::Checkpoint(
+                checkpoint::Command::Reset(_)
+                | checkpoint::Command::Delete(_)
+                | checkpoint::Command::ForgetSource { .. },
+            ) => Access::Intervene,
             _ => Access::Inspect,
         }
     }

@@ -26,6 +26,7 @@ pub(crate) mod recovery;
 pub(crate) mod resilient_subscription;
 pub(crate) mod send_queue;
 pub(crate) mod shared_reads;
+pub(crate) mod source_record;
 pub(crate) mod spans;
 pub(crate) mod tasks;
 pub(crate) mod watch;

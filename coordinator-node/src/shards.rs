@@ -22,6 +22,9 @@ mod progress;
 mod router;
 mod run;
 mod sharding;
+mod source_check;
+#[cfg(feature = "postgres")]
+mod table_source;
 
 use std::future::Future;
 

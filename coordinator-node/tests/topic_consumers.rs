@@ -5,6 +5,7 @@ mod lag;
 mod poison;
 mod save_every;
 mod sharded;
+mod sources;
 
 use std::time::Duration;
 

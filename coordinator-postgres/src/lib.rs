@@ -228,7 +228,9 @@ pub use transaction::PgTx;
 #[doc(hidden)]
 pub mod __private {
     use crate::PostgresConfig;
-    pub use crate::event_table::{FailedRow, Lag, LagProbe, ShardReader};
+    pub use crate::event_table::{
+        FailedRow, Lag, LagProbe, Partitioning, ShardReader, TableIdentity,
+    };
     pub use crate::session::split_parameters;
 
     /// Uses a schema of version 3 or later without migrating it, so that an operator can manage a fleet that

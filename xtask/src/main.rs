@@ -108,8 +108,9 @@ Usage: cargo xtask <command> [arguments]
                          lost messages and leaks. Defaults to 30 minutes on Postgres
                            --beside PROGRAM  Run half of the nodes on another version
   beside [REVISION]      Build a past release's command (default: 0.1.2 to 0.1.6), and check that its
-                         semaphores and read-write locks exclude this version's on every store, and
-                         that each version wakes the other's waiters and observers
+                         semaphores and read-write locks exclude this version's on every store, that
+                         each version wakes the other's waiters and observers, and that consumers
+                         apply every event once through an upgrade and a rollback
   sim [ARGS]             Simulate fleets under faults, checking invariants at every step. Defaults to
                          2,000 fresh seeds. Prints commands that replay the run and any violation:
                            cargo xtask sim --seeds 200000 --first 5000 --jobs 4

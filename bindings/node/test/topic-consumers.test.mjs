@@ -168,3 +168,17 @@ test('the logged command skips a message that always fails', REDIS, async t => {
   assert.deepEqual(seen, [1])
   await assert.rejects(promisify(exec)(command, { env }), /its position has moved/)
 })
+
+test('a keyspace with a position refuses another topic', async t => {
+  const node = await durable(t)
+  await publish(node, '1', '2')
+  await onShard(node, async shard => {
+    for await (const { text } of shard.consume('orders')) if (text === '2') break
+  })
+  await node.close()
+
+  const refunds = async shard => {
+    for await (const message of shard.consume('refunds')) return message
+  }
+  await assert.rejects(onShard(await durable(t), refunds), /has positions in topic `orders`/)
+})

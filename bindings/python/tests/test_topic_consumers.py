@@ -370,3 +370,20 @@ def test_a_standby_reports_a_gap_after_redis_loses_its_data(url, redis_client, u
             pass
         assert isinstance(first, Gap)
         assert first.cause == "log-reset"
+
+
+@on("memory", "postgres", "redis")
+def test_a_keyspace_with_a_position_refuses_another_topic(url):
+    def save_one(shard):
+        messages = iter(shard.consume("orders"))
+        return [next(messages).text, next(messages).text]
+
+    with sync.Node(durable(url), group="test") as node:
+        node.publish("orders", "1")
+        node.publish("orders", "2")
+        assert on_shard(node, save_one) == ["1", "2"]
+
+    with sync.Node(durable(url), group="test") as node:
+        error = on_shard(node, lambda shard: next(iter(shard.consume("refunds"))))
+        assert isinstance(error, Invalid)
+        assert "has positions in topic `orders`" in str(error)

@@ -6,7 +6,7 @@ use coordinator_node::Operator;
 use serde::Serialize;
 
 use super::fleet::{self, Keyspace, group_has_no, part};
-use super::output::{Output, fit, print_data, print_json};
+use super::output::{Output, fit, print, print_data, print_json};
 use super::positions::{Delete, Reset};
 use super::work::{WORK_HELP, WorkId, WorkName};
 use crate::exec::{Work, request_checkpoint};
@@ -55,6 +55,19 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:
   coordinator checkpoint delete tenants/acme tenants/initech")]
     Delete(Delete),
+    /// Forget which table or topic a keyspace consumes, and keep its positions
+    ///
+    /// A consumer fails if its keyspace has positions in another table or topic. Use this if they are
+    /// right for the new source, which the next consumer to start then records. To start the new
+    /// source from the beginning, use `checkpoint reset --all` instead.
+    #[command(after_help = "Examples:
+  coordinator checkpoint forget-source balances")]
+    ForgetSource {
+        /// The keyspace, as shown by `coordinator shards`
+        keyspace: String,
+        #[command(flatten)]
+        output: Output,
+    },
     #[command(flatten)]
     Program(ProgramCommand),
 }
@@ -132,6 +145,9 @@ impl Command {
             Self::Show { work, output } => show(operator, &work, output).await,
             Self::Reset(command) => command.run(operator).await,
             Self::Delete(command) => command.run(operator).await,
+            Self::ForgetSource { keyspace, output } => {
+                forget_source(operator, &keyspace, output).await
+            }
             Self::Program(command) => command.run().await,
         }
     }
@@ -190,4 +206,25 @@ async fn show(operator: &Operator, name: &WorkName, output: Output) -> Result<()
         .and_then(|checkpoint| checkpoint.position)
         .with_context(|| format!("{} has no saved position", located.id()))?;
     print_data(position.as_bytes())
+}
+
+#[derive(Serialize)]
+struct Forgotten<'a> {
+    keyspace: &'a str,
+    previous: Option<String>,
+}
+
+async fn forget_source(operator: &Operator, keyspace: &str, output: Output) -> Result<()> {
+    let previous = operator.placement().forget_source(keyspace).await?;
+    if previous.is_none() {
+        // Fail if the name is a typo.
+        fleet::keyspace(operator, keyspace).await?;
+    }
+    if output.json {
+        return print_json(&Forgotten { keyspace, previous });
+    }
+    print(&match previous {
+        Some(source) => format!("forgot that `{keyspace}` consumes {source}; kept its positions"),
+        None => format!("`{keyspace}` has no recorded source"),
+    })
 }

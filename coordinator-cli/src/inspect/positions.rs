@@ -88,6 +88,9 @@ impl Reset {
             let previous = seed::seed(operator, &name, selected, self.to.as_ref()).await?;
             (name.to_string(), previous)
         };
+        if self.new.is_every_shard(previous.len()) {
+            operator.placement().forget_source(&*name).await?;
+        }
         let noun = if self.new.new_item { "item" } else { "shard" };
         let done = format!("seeded {} of `{name}`", counted(previous.len(), noun));
         report(self.output, &done, &name, &previous)
@@ -175,6 +178,9 @@ impl Reset {
         let store = part(operator.backend().checkpoints.as_ref())?;
         let is_replaced = store.replace(operator.group(), &name.into(), shard, &new).await?;
         ensure!(is_replaced, "cannot reset {} because it is in use", WorkId::new(name, &work));
+        if keyspace.shards.len() == 1 {
+            operator.placement().forget_source(name).await?;
+        }
         Ok([(work, old.and_then(|stored| stored.position))].into())
     }
 }

@@ -31,6 +31,10 @@ impl NewWork {
         self.new_item || self.new_shards.is_some()
     }
 
+    pub(super) fn is_every_shard(&self, seeded: usize) -> bool {
+        self.new_shards.map(usize::from) == Some(seeded)
+    }
+
     /// Returns the keyspace and the work that the arguments name.
     pub(super) fn select(
         &self,

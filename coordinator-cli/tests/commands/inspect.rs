@@ -19,6 +19,7 @@ mod retention;
 mod scene;
 mod schedule_sets;
 mod schedules;
+mod sources;
 mod store;
 mod stores;
 mod transfers;

@@ -17,6 +17,7 @@ use coordinator_core::{
 
 use super::checkpoints::{Edit, Overwrite, check_position};
 use super::error::PlacementError;
+use super::source::forget_after_reset;
 use super::store::{Store, check_work};
 use super::{Placement, Result};
 use crate::runtime::profile_format::obeys_controls;
@@ -26,7 +27,8 @@ const BATCH: usize = 1_024;
 
 impl Placement {
     /// Overwrites one checkpoint, or those of all current shards or items if `work` is `None`. A
-    /// `position` of `None` clears them. Returns the previous positions.
+    /// `position` of `None` clears them. Returns the previous positions. If that covers every shard,
+    /// the keyspace also [forgets its source](Self::forget_source).
     ///
     /// Members can keep running. The current owner's saves and fenced writes fail from now on, so
     /// it can't overwrite the new position. Its work is then restarted with a higher token, even in
@@ -109,11 +111,16 @@ impl Placement {
             };
 
             let mut overwrite = Overwrite::default();
-            for batch in targets.chunks(BATCH) {
+            let replaces_all = !document.is_item_set()
+                && targets.len() == document.slots.len()
+                && !matches!(edit, Edit::IfAt { .. });
+            let mut batches = targets.chunks(BATCH).peekable();
+            while let Some(batch) = batches.next() {
+                let forgets_source = replaces_all && batches.peek().is_none();
                 overwrite.pending = batch.iter().map(|work| (work.clone(), edit.clone())).collect();
                 let mut retries = store.retries();
                 loop {
-                    attempt(store, keyspace, &mut overwrite).await?;
+                    attempt(store, keyspace, &mut overwrite, forgets_source).await?;
                     if overwrite.pending.is_empty() {
                         break;
                     }
@@ -125,7 +132,12 @@ impl Placement {
     }
 }
 
-async fn attempt(store: &Store, keyspace: &Keyspace, overwrite: &mut Overwrite) -> Result<()> {
+async fn attempt(
+    store: &Store,
+    keyspace: &Keyspace,
+    overwrite: &mut Overwrite,
+    forgets_source: bool,
+) -> Result<()> {
     let document = store.document(keyspace).await?;
     let swap = store.replacement(keyspace, &document, overwrite.floor)?;
     let Swapped::Stored(fence) = store.swap(swap).await? else {
@@ -138,15 +150,23 @@ async fn attempt(store: &Store, keyspace: &Keyspace, overwrite: &mut Overwrite) 
         .filter(|(slot, work)| grants.contains_key(slot) && overwrite.pending.contains_key(work))
         .map(|(slot, _)| slot)
         .collect();
+    // The source goes after the old positions, and before the owners restart and check it (C10).
+    let write = async {
+        overwrite.attempt(store, keyspace, fence).await?;
+        if forgets_source && overwrite.pending.is_empty() {
+            forget_after_reset(store, keyspace).await?;
+        }
+        Ok(())
+    };
     if slots.is_empty() {
-        return overwrite.attempt(store, keyspace, fence).await;
+        return write.await;
     }
 
     check_planner(store, keyspace, &snapshot).await?;
     let mut restart = Restart { keyspace: keyspace.clone(), fence, slots, is_due: false };
     request_restart(store, &restart, &grants).await?;
     // Restart the owners even after a failure, because some may already be fenced off.
-    let written = overwrite.attempt(store, keyspace, fence).await;
+    let written = write.await;
     restart.is_due = true;
     let requested = request_restart(store, &restart, &grants).await;
     written.and(requested)

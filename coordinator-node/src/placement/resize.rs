@@ -11,6 +11,7 @@ use coordinator_core::{
 use super::checkpoints::{Edit, Overwrite, check_position};
 use super::error::PlacementError;
 use super::repeats::{warn_of_nothing_inherited, warn_of_repeats};
+use super::source::forget_after_reset;
 use super::store::{Store, call};
 use super::{Placement, Result};
 
@@ -148,6 +149,9 @@ impl Placement {
                     .map(|shard| (shard.into(), new_start(shard).into()))
                     .collect();
                 write_pending(store, keyspace, &mut placeholder, &mut overwrite).await?;
+            }
+            if has_checkpoints && !matches!(start, StartPositions::Keep | StartPositions::Inherit) {
+                forget_after_reset(store, keyspace).await?;
             }
             let new: Vec<_> = (0..count).map(new_start).collect();
             warn_of_repeats(keyspace, &old, &new, start == StartPositions::Keep);

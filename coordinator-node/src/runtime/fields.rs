@@ -1,4 +1,4 @@
-//! Lines of tab-separated fields, in which the history and failure reports are stored.
+//! Lines of tab-separated fields, in which the history, failure reports and source records are stored.
 
 pub(crate) fn join(fields: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let fields: Vec<_> = fields.into_iter().map(|field| escape(field.as_ref())).collect();

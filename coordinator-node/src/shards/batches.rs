@@ -11,6 +11,7 @@ use super::OwnedShard;
 use super::checkpoint::watch_fence;
 use super::keyspace::ShardLease;
 use super::poison::FailedEvent;
+use super::table_source;
 use crate::lease::LeaseView;
 
 /// A shard's batches of a Postgres table, from [`OwnedShard::batches`].
@@ -18,6 +19,8 @@ use crate::lease::LeaseView;
 pub struct Batches {
     reader: Arc<ShardReader>,
     view: LeaseView,
+    /// The shard, until the table has been compared with the keyspace's source.
+    unchecked: Option<Weak<ShardLease>>,
 }
 
 impl OwnedShard {
@@ -74,7 +77,7 @@ impl OwnedShard {
         let owner = Arc::downgrade(&self.lease);
         served.table_readers.insert(self.lease.id(), owner, reader.clone())?;
         self.lease.mark_consumer();
-        Ok(Batches { reader, view: self.view() })
+        Ok(Batches { reader, view: self.view(), unchecked: Some(Arc::downgrade(&self.lease)) })
     }
 }
 
@@ -87,8 +90,15 @@ impl Batches {
     ///
     /// # Errors
     /// Returns [`BatchError::Rejected`] if rows could be skipped, for example because the sequence
-    /// was reset. The message says what to change.
+    /// was reset, or the keyspace has positions in another table. The message says what to change.
     pub async fn next(&mut self) -> Result<Option<Batch>, BatchError> {
+        if let Some(lease) = &self.unchecked {
+            let check = table_source::check(lease, &self.reader);
+            if self.view.until_drain(check).await.transpose()? != Some(true) {
+                return Ok(None);
+            }
+            self.unchecked = None;
+        }
         self.view.until_drain(self.reader.next()).await.transpose()
     }
 }

@@ -124,7 +124,7 @@ pub(super) async fn store_time(lease: &Arc<ShardLease>) -> Result<Option<StoreTi
 
 /// Why the work makes a checkpoint request.
 #[derive(Clone, Copy, PartialEq)]
-enum Purpose {
+pub(super) enum Purpose {
     /// It needs its position before it can start.
     Startup,
     /// It may have processed something, so a handoff must wait for the request.
@@ -150,7 +150,10 @@ async fn turn(lease: &ShardLease, purpose: Purpose) -> Option<SemaphorePermit<'_
 
 /// Converts a checkpoint task's outcome. Cancellation means the node has stopped, which ends the
 /// lease.
-fn outcome<T>(lease: &ShardLease, ended: Ended<Result<T, SaveError>>) -> Result<T, SaveError> {
+pub(super) fn outcome<T>(
+    lease: &ShardLease,
+    ended: Ended<Result<T, SaveError>>,
+) -> Result<T, SaveError> {
     match ended {
         Ended::Done(outcome) => outcome,
         Ended::Cancelled => Err(lost(lease, LostCause::Released)),
@@ -233,7 +236,7 @@ pub(super) fn watch_fence(lease: &ShardLease) -> DropGuard {
 }
 
 /// Retries until the store responds or the shard is lost.
-async fn retry<T, Fut>(
+pub(super) async fn retry<T, Fut>(
     lease: &ShardLease,
     operation: &'static str,
     purpose: Purpose,

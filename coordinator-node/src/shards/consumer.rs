@@ -17,8 +17,10 @@ use coordinator_core::{
 };
 use tracing::warn;
 
+use super::checkpoint::outcome;
 use super::guard::OwnedShard;
 use super::keyspace::ConsumedTopic;
+use super::source_check;
 use crate::bus::{Incoming, ShardedTopic};
 use crate::errors::SaveError;
 use crate::telemetry;
@@ -76,7 +78,7 @@ impl OwnedShard {
     ///
     /// # Errors
     /// Fails if the keyspace has more than one shard, the bus isn't durable, the checkpoint isn't a
-    /// cursor of this bus, or this shard already consumes another topic.
+    /// cursor of this bus, or the keyspace already consumes another topic.
     pub async fn consume<T: Payload>(
         &self,
         topic: &Topic<T>,
@@ -93,7 +95,7 @@ impl OwnedShard {
     /// [`Malformed`](Incoming::Malformed).
     ///
     /// # Errors
-    /// Fails if the bus isn't durable, the checkpoint isn't a cursor of this bus, or this shard
+    /// Fails if the bus isn't durable, the checkpoint isn't a cursor of this bus, or the keyspace
     /// already consumes another topic.
     pub async fn consume_sharded<T: Payload>(
         &self,
@@ -129,6 +131,11 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
         let consumed = check(shard, &source)?;
         let served = &shard.lease.served;
         let position = Position::load(shard, consumed, format).await?;
+        // Loading has fenced off the previous owner, so it can't save a position after this check.
+        let check = source_check::spawn_for_topic(shard.lease.clone(), &source.topic());
+        if let Some(problem) = outcome(&shard.lease, check.await)? {
+            return Err(ConsumeError::OtherSource { keyspace: served.keyspace.clone(), problem });
+        }
         let start = position.start(&served.keyspace);
         let subscribe = |start| source.subscribe(shard, start);
         let reader = match (subscribe(start.clone()).await, start) {
@@ -312,6 +319,15 @@ pub enum ConsumeError {
         keyspace: Keyspace,
         /// The topic that it consumes.
         first: Topic,
+    },
+    /// The keyspace's positions were saved for another topic, or for a table. They are left unchanged.
+    #[error("{problem}")]
+    #[non_exhaustive]
+    OtherSource {
+        /// The keyspace.
+        keyspace: Keyspace,
+        /// Both sources, and the commands that switch from one to the other.
+        problem: String,
     },
     /// The bus can't resume from the checkpoint, which isn't a cursor, or came from another kind of
     /// store. The checkpoint is left unchanged.

@@ -53,13 +53,13 @@ impl FailedEvent<'_> {
     }
 }
 
-fn option(name: &str, value: &str) -> String {
+pub(super) fn option(name: &str, value: &str) -> String {
     let separator = if value.starts_with('-') { '=' } else { ' ' };
     format!("--{name}{separator}{}", shell_word(value))
 }
 
 /// Quotes `text` as a single word for a POSIX shell, on one line.
-fn shell_word(text: &str) -> Cow<'_, str> {
+pub(super) fn shell_word(text: &str) -> Cow<'_, str> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-./:,".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
         return text.into();

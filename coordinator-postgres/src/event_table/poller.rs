@@ -41,7 +41,7 @@ pub(super) struct CheckpointId {
 /// The waiters take turns at polling, so nothing runs while there are none.
 #[derive(Debug)]
 pub(super) struct Poller {
-    pool: Arc<Pool>,
+    pub(super) pool: Arc<Pool>,
     pub(super) table: String,
     pub(super) column: String,
     /// The checkpoints that each poll reads.

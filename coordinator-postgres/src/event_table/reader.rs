@@ -15,6 +15,7 @@ use tracing::warn;
 
 use super::abandoned::AbandonedBatches;
 use super::batch::{Batch, Bound, Consumer};
+use super::identity::{self, TableIdentity};
 use super::lag::LagProbe;
 use super::poller::{CheckpointId, Obstacle, Poller, State};
 use super::retries::{Claim, FailedRow, Retries};
@@ -119,6 +120,31 @@ impl ShardReader {
         let retries = previous.retries.lock().clone();
         *self.retries.lock() = retries;
         Ok(())
+    }
+
+    /// Looks up the table and its key. Like [`Self::next`], this waits in a task.
+    pub fn identify(self: &Arc<Self>) -> Precompiled<'_, Result<TableIdentity, BatchError>> {
+        Precompiled::new(async move {
+            let reader = self.clone();
+            let task = AbortOnDropHandle::new(self.runtime.spawn(async move {
+                identity::identify(&reader.poller, &reader.consumer.config).await
+            }));
+            task.await
+                .map_err(|error| BatchError::interrupted(self.table(), error.to_string()))?
+                .map_err(|error| self.rejected(with_causes(&error)))
+        })
+    }
+
+    /// Returns whether the names of a schema, a table and an ID column lead to another sequence than
+    /// that of `own`.
+    pub fn has_other_sequence(
+        &self,
+        names: [String; 3],
+        own: &TableIdentity,
+    ) -> Precompiled<'static, Result<bool, String>> {
+        let lookup = identity::has_other_sequence(self.poller.pool.clone(), names, own.sequence);
+        let task = AbortOnDropHandle::new(self.runtime.spawn(lookup));
+        Precompiled::new(async move { task.await.map_err(|error| error.to_string())? })
     }
 
     /// Waits until the shard's position is below the table's bound.
@@ -259,7 +285,8 @@ impl ShardReader {
         })
     }
 
-    fn rejected(&self, problem: impl Into<String>) -> BatchError {
+    /// Creates the error for a problem that retrying won't solve.
+    pub fn rejected(&self, problem: impl Into<String>) -> BatchError {
         BatchError::rejected(self.table(), problem)
     }
 }

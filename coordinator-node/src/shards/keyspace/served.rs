@@ -19,6 +19,7 @@ use super::topic_lag::TopicLag;
 use crate::bus::Bus;
 use crate::members::Membership;
 use crate::runtime::context::Context;
+use crate::runtime::source_record::Source;
 use crate::runtime::watch;
 use crate::shards::failing::FailingWork;
 
@@ -51,6 +52,8 @@ pub(crate) struct ServedKeyspace {
     pub(crate) store: Arc<dyn AssignmentStore>,
     pub(crate) store_id: StoreId,
     pub(crate) keyspace: Keyspace,
+    /// The source that last passed its check on this node (C10).
+    pub(crate) accepted_source: Mutex<Option<Source>>,
     pub(crate) failing: Arc<FailingWork>,
     pub(crate) checkpoint_reads: CheckpointReads,
     #[cfg(feature = "postgres")]
@@ -110,6 +113,7 @@ impl ServedKeyspace {
     ) -> Self {
         Self {
             store_id: store.store(),
+            accepted_source: Mutex::default(),
             failing: FailingWork::new(&context, &membership, &keyspace),
             checkpoint_reads: CheckpointReads::default(),
             #[cfg(feature = "postgres")]

@@ -3,6 +3,7 @@
 mod batches;
 mod bus;
 mod clock_steps;
+mod consumer_versions;
 mod deaths;
 mod dropped;
 mod early_renewals;

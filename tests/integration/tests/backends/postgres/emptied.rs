@@ -18,7 +18,7 @@ const TRUNCATE: &str = "do $$ begin execute (
 const HISTORY: &str = "select array_agg(version order by version) from {schema}.history";
 
 /// Runs `pg_dump`, and returns its output without `psql` commands.
-fn dump(store: &Store, options: &[&str]) -> String {
+pub(crate) fn dump(store: &Store, options: &[&str]) -> String {
     let mut command = Binaries::find().expect("programs").command("pg_dump");
     command.args(["--schema", store.schema.name()]).args(options);
     let output = command.arg(store.schema.url()).output().expect("pg_dump");
@@ -29,7 +29,7 @@ fn dump(store: &Store, options: &[&str]) -> String {
 }
 
 /// Loads a dump in a separate session because dumps change session settings.
-async fn load(store: &Store, dump: &str) {
+pub(crate) async fn load(store: &Store, dump: &str) {
     let loaded = client(store.schema.url()).await.batch_execute(dump).await;
     loaded.expect("a valid dump");
 }

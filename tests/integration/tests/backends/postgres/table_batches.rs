@@ -3,6 +3,7 @@
 mod abandoned;
 mod failures;
 mod keys;
+mod sources;
 mod tables;
 mod transactions;
 

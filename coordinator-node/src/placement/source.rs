@@ -1,0 +1,46 @@
+//! Clears the record of what a keyspace consumes (C10).
+
+use coordinator_backend_kit::__private::Precompiled;
+use coordinator_core::{CheckpointError, Keyspace};
+
+use super::error::PlacementError;
+use super::store::{Store, call};
+use super::{Placement, Result};
+use crate::runtime::source_record::SourceRecord;
+
+impl Placement {
+    /// Forgets which table or topic a keyspace consumes, and keeps its positions. The next consumer to
+    /// start records its own source. Returns a description of the forgotten source, if there was one.
+    ///
+    /// A consumer fails if its keyspace has positions in another source. Call this if you know that
+    /// they are right for the new one, for example because you copied a table along with its IDs.
+    /// Otherwise, [reset every shard](Self::reset_checkpoints), which also forgets the source.
+    pub async fn forget_source(&self, keyspace: impl Into<Keyspace>) -> Result<Option<String>> {
+        forget(&self.store, &keyspace.into()).await
+    }
+}
+
+fn forget<'f>(store: &'f Store, keyspace: &'f Keyspace) -> Precompiled<'f, Result<Option<String>>> {
+    Precompiled::new(async move {
+        keyspace.check()?;
+        let record = SourceRecord::new(store.checkpoints()?, store.group(), keyspace);
+        let mut retries = store.retries();
+        loop {
+            let old = call(record.read(), CheckpointError::kind).await?;
+            if call(record.swap(&old, None), CheckpointError::kind).await? {
+                let unknown = || (!old.is_empty()).then(|| "an unknown source".to_owned());
+                return Ok(old.source.as_ref().map(ToString::to_string).or_else(unknown));
+            }
+            retries.wait().await?;
+        }
+    })
+}
+
+/// Call this after overwriting every position of a keyspace.
+pub(super) async fn forget_after_reset(store: &Store, keyspace: &Keyspace) -> Result<()> {
+    match forget(store, keyspace).await {
+        // A backend without `peek` or `replace` has no record.
+        Ok(_) | Err(PlacementError::Rejected { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,175 @@
+//! The record of which table or topic a keyspace's positions belong to (C10).
+//!
+//! It is a [page](super::pages) with one line of [fields](super::fields): the keyspace, `topic` or
+//! `table`, and then the source. A later version can append fields.
+
+use std::fmt;
+
+use coordinator_core::__private::excerpt;
+use coordinator_core::{CheckpointError, CheckpointStore, Group, Keyspace, Routing, ShardId};
+
+use crate::runtime::fields;
+use crate::runtime::pages::{Page, Pages};
+
+const SHARD: ShardId = ShardId::new(0);
+
+/// What a keyspace consumes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Source {
+    Topic(String),
+    Table(Table),
+}
+
+/// A table, identified by names because a dump and restore changes its OID.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Table {
+    pub(crate) schema: String,
+    pub(crate) name: String,
+    /// The ID column.
+    pub(crate) column: String,
+    /// How the rows are divided among the shards. This is only compared and shown.
+    pub(crate) division: Option<Division>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Division {
+    /// `integer key`, `text key` or `expression`.
+    pub(crate) kind: String,
+    pub(crate) text: String,
+}
+
+impl Source {
+    pub(crate) fn division(&self) -> Option<&Division> {
+        match self {
+            Self::Topic(_) => None,
+            Self::Table(table) => table.division.as_ref(),
+        }
+    }
+
+    fn encode(&self, keyspace: &Keyspace) -> String {
+        let mut line = vec![keyspace.as_str()];
+        match self {
+            Self::Topic(name) => line.extend(["topic", name]),
+            Self::Table(Table { schema, name, column, division }) => {
+                let (kind, text) = division.as_ref().map_or(("", ""), |it| (&it.kind, &it.text));
+                line.extend(["table", schema, name, column, kind, text]);
+            }
+        }
+        // Postgres can't store a NUL, which a topic's name may contain.
+        fields::join(line).replace('\0', "%00")
+    }
+
+    fn decode(text: &str, keyspace: &Keyspace) -> Option<Self> {
+        let line = text.strip_suffix('\n')?.replace("%00", "\0");
+        let mut fields = fields::split(&line);
+        let mut next = || fields.next();
+        next().filter(|name| name == keyspace.as_str())?;
+        match next()?.as_str() {
+            "topic" => Some(Self::Topic(next()?)),
+            "table" => Some(Self::Table(Table {
+                schema: next()?,
+                name: next()?,
+                column: next()?,
+                division: Some(Division { kind: next()?, text: next()? })
+                    .filter(|it| !it.kind.is_empty()),
+            })),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Topic(name) => write!(f, "topic `{}`", excerpt(name)),
+            Self::Table(Table { schema, name, column, .. }) => {
+                write!(f, "table `{schema}.{name}` (ID column `{column}`)")
+            }
+        }
+    }
+}
+
+impl fmt::Display for Division {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} `{}`", self.kind, self.text)
+    }
+}
+
+/// One keyspace's record.
+pub(crate) struct SourceRecord<'a> {
+    pages: Pages<'a>,
+    keyspace: &'a Keyspace,
+}
+
+/// A record as it was read.
+pub(crate) struct Recorded {
+    page: Page,
+    /// `None` if the record is empty or unreadable.
+    pub(crate) source: Option<Source>,
+}
+
+impl Recorded {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.page.text().is_empty()
+    }
+}
+
+impl<'a> SourceRecord<'a> {
+    pub(crate) fn new(
+        store: &'a dyn CheckpointStore,
+        group: &'a Group,
+        keyspace: &'a Keyspace,
+    ) -> Self {
+        // The name has a fixed length, because an export can't carry one that is too long.
+        let hash = Routing::Xxh3.hash(keyspace.as_str().as_bytes());
+        let pages = Pages::new(store, group, &format!("coordinator:source:{hash:016x}"));
+        Self { pages, keyspace }
+    }
+
+    pub(crate) async fn read(&self) -> Result<Recorded, CheckpointError> {
+        let page = self.pages.read(SHARD).await?;
+        Ok(Recorded { source: Source::decode(page.text(), self.keyspace), page })
+    }
+
+    /// Replaces or clears the record. Returns `false` if another process wrote first.
+    pub(crate) async fn swap(
+        &self,
+        old: &Recorded,
+        new: Option<&Source>,
+    ) -> Result<bool, CheckpointError> {
+        let text = new.map(|source| source.encode(self.keyspace)).unwrap_or_default();
+        self.pages.swap(SHARD, &old.page, text).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_name_survives_encoding() {
+        let odd = "a\t%00\0\n%25";
+        let keyspace = Keyspace::from(odd);
+        let table = |division| {
+            Source::Table(Table {
+                schema: odd.into(),
+                name: odd.into(),
+                column: odd.into(),
+                division,
+            })
+        };
+        let division = Division { kind: "expression".into(), text: odd.into() };
+        for source in [Source::Topic(odd.into()), table(None), table(Some(division))] {
+            let text = source.encode(&keyspace);
+            assert!(!text.contains('\0'));
+            assert_eq!(Source::decode(&text, &keyspace), Some(source));
+        }
+    }
+
+    #[test]
+    fn a_later_version_can_add_fields_and_kinds() {
+        let decode = |text| Source::decode(text, &"shipping".into());
+        assert_eq!(decode("shipping\ttopic\torders\tmore\n"), Some(Source::Topic("orders".into())));
+        assert_eq!(decode("shipping\tqueue\torders\n"), None);
+    }
+}

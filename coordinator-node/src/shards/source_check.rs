@@ -1,0 +1,172 @@
+//! Checks that a keyspace's positions belong to the table or topic that a loop is about to read (C10).
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use coordinator_core::{Backoff, CheckpointStore, ShardId, StoredCheckpoint, Topic};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use tracing::{debug, error, info};
+
+use super::checkpoint::{Purpose, retry};
+use super::keyspace::ShardLease;
+use super::poison::{option, shell_word};
+use crate::errors::SaveError;
+use crate::runtime::portable::sleep;
+use crate::runtime::source_record::{Source, SourceRecord};
+use crate::runtime::tasks::Handle;
+
+/// Finds out whether a recorded source is another one than the loop's, or says why it can't.
+pub(super) type IsOther =
+    Box<dyn Fn(&Source) -> BoxFuture<'static, Result<bool, String>> + Send + Sync>;
+
+/// Starts the check, which records `source` if the loop may read it. Its result is the reason why the
+/// loop must not start, if there is one.
+pub(super) fn spawn(
+    lease: Arc<ShardLease>,
+    source: Source,
+    is_other: IsOther,
+) -> Handle<Result<Option<String>, SaveError>> {
+    let tasks = lease.served.context.tasks.clone();
+    tasks.spawn(async move {
+        let Some(store) = &lease.served.context.backend.checkpoints else {
+            return Ok(None);
+        };
+        match check(&lease, &**store, &source, &is_other).await {
+            Ok(None) => {
+                *lease.served.accepted_source.lock() = Some(source);
+                Ok(None)
+            }
+            // `peek` and `replace` are optional.
+            Err(SaveError::Rejected { source, .. }) => {
+                debug!(keyspace = %lease.served.keyspace, error = %source,
+                    "cannot record what the keyspace consumes");
+                Ok(None)
+            }
+            outcome => outcome,
+        }
+    })
+}
+
+/// Like [`spawn`], for a topic, which only its name identifies.
+pub(super) fn spawn_for_topic(
+    lease: Arc<ShardLease>,
+    topic: &Topic,
+) -> Handle<Result<Option<String>, SaveError>> {
+    spawn(lease, Source::Topic(topic.name().to_owned()), Box::new(|_| ready(Ok(true)).boxed()))
+}
+
+async fn check(
+    lease: &ShardLease,
+    store: &dyn CheckpointStore,
+    source: &Source,
+    is_other: &IsOther,
+) -> Result<Option<String>, SaveError> {
+    let context = &lease.served.context;
+    let keyspace = &lease.served.keyspace;
+    let record = SourceRecord::new(store, &context.group, keyspace);
+    let mut backoff = Backoff::new(Duration::from_millis(5), context.timing.max_retry_delay());
+    // During a rolling deploy, the record goes back and forth. Only log the first change.
+    let is_new = lease.served.accepted_source.lock().as_ref() != Some(source);
+    let read = || retry(lease, "load", Purpose::Startup, || record.read().boxed());
+    loop {
+        let old = read().await?;
+        let new = with_last_division(source, old.source.as_ref());
+        // A record that we can't read was written by a later version.
+        if old.source.as_ref() == Some(&new) || (old.source.is_none() && !old.is_empty()) {
+            return Ok(None);
+        }
+        let in_use = match &old.source {
+            Some(recorded) if has_position(lease, store).await? => Some(recorded),
+            Some(_) | None => None,
+        };
+        if let Some(recorded) = in_use {
+            match lease.state.run(is_other(recorded)).await? {
+                Ok(false) => {}
+                // Another shard may have recorded our source, and then saved the first position.
+                Ok(true) if read().await?.source != old.source => continue,
+                Ok(true) => return Ok(Some(conflict(lease, recorded, source))),
+                Err(problem) => return Ok(Some(problem)),
+            }
+        }
+
+        let attempts = AtomicU32::new(0);
+        let swap = || {
+            attempts.fetch_add(1, Ordering::Relaxed);
+            record.swap(&old, Some(&new)).boxed()
+        };
+        let is_written = retry(lease, "save", Purpose::Startup, swap).await?;
+        // Only the writer logs. A retry is also refused if our own first attempt took effect.
+        if let Some(recorded) = in_use
+            && is_new
+            && (is_written || attempts.into_inner() > 1)
+        {
+            log_change(lease, recorded, source);
+        }
+        if is_written {
+            return Ok(None);
+        }
+        lease.state.run(sleep(backoff.next(&mut context.fork_random()))).await?;
+    }
+}
+
+/// Keeps the recorded key if the loop has none that works, so that a typo can't hide a change.
+fn with_last_division(source: &Source, recorded: Option<&Source>) -> Source {
+    let mut source = source.clone();
+    if let Source::Table(table) = &mut source
+        && table.division.is_none()
+    {
+        table.division = recorded.and_then(Source::division).cloned();
+    }
+    source
+}
+
+async fn has_position(lease: &ShardLease, store: &dyn CheckpointStore) -> Result<bool, SaveError> {
+    let (group, keyspace) = (&lease.served.context.group, &lease.served.keyspace);
+    let list = retry(lease, "load", Purpose::Startup, || store.list(group, keyspace)).await;
+    // A backend can have `peek` without `list`.
+    let mut list: Option<BTreeMap<ShardId, StoredCheckpoint>> = match list {
+        Err(SaveError::Rejected { .. }) => None,
+        list => Some(list?),
+    };
+    for shard in (0..lease.count.get()).map(ShardId::new) {
+        let peek = || store.peek(group, keyspace, shard);
+        let stored = match &mut list {
+            Some(list) => list.remove(&shard),
+            None => retry(lease, "load", Purpose::Startup, peek).await?,
+        };
+        if stored.is_some_and(|it| it.position.is_some()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn conflict(lease: &ShardLease, recorded: &Source, source: &Source) -> String {
+    let keyspace = lease.served.keyspace.as_str();
+    let group = option("group", lease.served.context.group.as_str());
+    let all = option("all", keyspace);
+    let separator = if keyspace.starts_with('-') { "-- " } else { "" };
+    format!(
+        "keyspace `{keyspace}` has positions in {recorded}, which would skip events in {source}; \
+         give each consumer its own keyspace; to switch this one and start from the beginning, run \
+         `coordinator checkpoint reset {all} --live {group}`; if its positions are right for the \
+         new source, run `coordinator checkpoint forget-source {group} {separator}{}`",
+        shell_word(keyspace)
+    )
+}
+
+/// Logs how `source` differs from the one that the positions were saved for.
+fn log_change(lease: &ShardLease, recorded: &Source, source: &Source) {
+    let keyspace = &lease.served.keyspace;
+    match recorded.division().zip(source.division()) {
+        Some((old, new)) if old != new => error!(%keyspace,
+            "the rows of {source} were divided among the shards by {old}, and are now divided by \
+             {new}; rows may be skipped or applied twice, unless both choose the same shards, or \
+             the writers were stopped and every shard had caught up"),
+        Some(_) | None => info!(%keyspace, "keeping the positions in {recorded} for {source}"),
+    }
+}

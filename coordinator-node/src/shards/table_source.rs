@@ -1,0 +1,79 @@
+//! Describes a table and its key for the [check](super::source_check) of a keyspace's source.
+
+use std::future::ready;
+use std::sync::{Arc, Weak};
+
+use coordinator_backend_kit::__private::Precompiled;
+use coordinator_core::{Routing, with_causes};
+use coordinator_postgres::__private::{Partitioning, ShardReader, TableIdentity};
+use coordinator_postgres::BatchError;
+use futures_util::FutureExt as _;
+
+use super::checkpoint::outcome;
+use super::keyspace::ShardLease;
+use super::source_check::{self, IsOther};
+use crate::runtime::source_record::{Division, Source, Table};
+
+/// A longer expression is recorded as its start and a hash.
+const MAX_EXPRESSION_BYTES: usize = 1_000;
+
+/// Fails if the keyspace's positions belong to another source (C10). Returns `false` if the shard was
+/// lost first. An unfinished call doesn't delay a handoff.
+pub(super) fn check<'a>(
+    lease: &'a Weak<ShardLease>,
+    reader: &'a Arc<ShardReader>,
+) -> Precompiled<'a, Result<bool, BatchError>> {
+    Precompiled::new(compare(lease, reader))
+}
+
+async fn compare(lease: &Weak<ShardLease>, reader: &Arc<ShardReader>) -> Result<bool, BatchError> {
+    let identity = reader.identify().await?;
+    let table = Table {
+        schema: identity.schema.clone(),
+        name: identity.name.clone(),
+        column: identity.column.clone(),
+        division: identity.partitioning.clone().map(division),
+    };
+    let is_other = is_other(reader.clone(), identity);
+    let start = |lease| source_check::spawn(lease, Source::Table(table), is_other);
+    let Some(check) = lease.upgrade().map(start) else {
+        return Ok(false);
+    };
+    let ended = check.await;
+    let Some(lease) = lease.upgrade() else {
+        return Ok(false);
+    };
+    match (outcome(&lease, ended), lease.state.lease()) {
+        (_, Err(_)) => Ok(false),
+        (Ok(None), _) => Ok(true),
+        (Ok(Some(problem)), _) => Err(reader.rejected(problem)),
+        (Err(error), _) => Err(reader.rejected(with_causes(&error))),
+    }
+}
+
+fn is_other(reader: Arc<ShardReader>, identity: TableIdentity) -> IsOther {
+    Box::new(move |recorded| {
+        let Source::Table(Table { schema, name, column, .. }) = recorded else {
+            return ready(Ok(true)).boxed();
+        };
+        if (schema, name, column) == (&identity.schema, &identity.name, &identity.column) {
+            return ready(Ok(false)).boxed();
+        }
+        let names = [schema.clone(), name.clone(), column.clone()];
+        reader.has_other_sequence(names, &identity).boxed()
+    })
+}
+
+fn division(partitioning: Partitioning) -> Division {
+    let (kind, mut text) = match partitioning {
+        Partitioning::IntegerKey(column) => ("integer key", column),
+        Partitioning::TextKey(column) => ("text key", column),
+        Partitioning::Expression(sql) => ("expression", sql),
+    };
+    if text.len() > MAX_EXPRESSION_BYTES {
+        let hash = Routing::Xxh3.hash(text.as_bytes());
+        let start: String = text.chars().take(MAX_EXPRESSION_BYTES / 4).collect();
+        text = format!("{start}… ({hash:016x})");
+    }
+    Division { kind: kind.to_owned(), text }
+}
