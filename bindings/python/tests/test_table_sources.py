@@ -1,0 +1,53 @@
+"""Deploys that change a keyspace's table or key. The Rust tests cover the rules themselves."""
+
+from queue import Queue
+
+import psycopg
+import pytest
+
+from coordinator_fleet import Invalid, sync
+from support import DEADLINE, block_until, on, setting
+
+pytestmark = on("postgres")
+
+
+@pytest.fixture
+def deploy(url, postgres, unique):
+    """Return a function that adds two rows to a table, and consumes one batch on a new node."""
+
+    def run(name, key):
+        table, results = f"{unique}.{name}", Queue()
+        with sync.Node(url, group="test") as node:
+            columns = "id bigserial primary key, account integer, tenant integer"
+            postgres.execute(f"create table if not exists {table} ({columns})")
+            postgres.execute(f"insert into {table} select from generate_series(1, 2)")
+
+            @node.shards("balances", count=1)
+            def consume(shard):
+                try:
+                    batch = next(shard.batches(table, key=key))
+                    with psycopg.connect(setting("POSTGRES_URL"), autocommit=True) as db:
+                        with db.transaction(), batch.claim_in(db) as ids:
+                            claimed = list(ids)
+                    results.put(claimed)
+                except Invalid as error:
+                    results.put(str(error))
+                shard.wait_for_drain()
+
+            return results.get(timeout=DEADLINE)
+
+    return run
+
+
+def test_a_keyspace_with_a_position_refuses_another_table(deploy, postgres, unique):
+    assert deploy("events", "account") == [1, 2]
+    postgres.execute(f"create table {unique}.refunds (id bigserial, account integer)")
+    postgres.execute(f"insert into {unique}.refunds select from generate_series(1, 2)")
+    assert f"has positions in table `{unique}.events`" in deploy("refunds", "account")
+    assert deploy("events", "account") == [3, 4]
+
+
+def test_another_key_is_logged(deploy, caplog):
+    assert deploy("events", "account") == [1, 2]
+    assert deploy("events", "tenant") == [3, 4]
+    block_until(lambda: "`account`, and are now divided by integer key `tenant`" in caplog.text)
