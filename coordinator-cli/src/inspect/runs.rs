@@ -79,11 +79,16 @@ pub(super) async fn report(operator: &Operator, name: &str) -> Result<ScheduleRe
 
 /// Names the operator's action in a store error, and selects the exit code.
 pub(super) fn request_failed(action: &str, name: &str, error: ScheduleError) -> Error {
+    write_failed(format!("cannot {action} schedule `{name}`"), error)
+}
+
+/// Like [`request_failed`], for a write that `context` describes.
+pub(super) fn write_failed(context: String, error: ScheduleError) -> Error {
     let ScheduleError::Store(source) = &error else {
         return error.into();
     };
     let is_unavailable = matches!(source.downcast_ref(), Some(CheckpointError::Unavailable { .. }));
-    let error = Error::new(error).context(format!("cannot {action} schedule `{name}`"));
+    let error = Error::new(error).context(context);
     if is_unavailable { error.context(Failure::NoStore) } else { error }
 }
 

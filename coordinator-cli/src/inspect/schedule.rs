@@ -8,7 +8,8 @@ mod run;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use coordinator_node::{Operator, ScheduleError, ScheduleStatus};
+use coordinator_node::__private::settle_requests;
+use coordinator_node::{Operator, ScheduleStatus};
 use tokio::time::{Instant, sleep};
 
 use self::pause::{Change, paused};
@@ -186,15 +187,16 @@ async fn pause(operator: &Operator, name: &str) -> Result<()> {
 }
 
 async fn resume(operator: &Operator, name: &str) -> Result<()> {
-    // Send the request either way, because a pause with an unknown outcome may still land.
-    let was_paused = runs::report(operator, name).await?.paused;
-    match operator.schedule(name).resume().await {
-        // A schedule that an older version runs can't be paused in the first place.
-        Ok(()) | Err(ScheduleError::OlderVersion { .. }) if !was_paused => {
+    let failed = |error| runs::request_failed("resume", name, error);
+    if !runs::report(operator, name).await?.paused {
+        // A pause with an unknown outcome may still land. Resuming again would rule that out too, but
+        // on a stopped fleet it would extend the last pause over the runs that were due since then.
+        settle_requests(operator, &[name.to_owned()]).await.map_err(failed)?;
+        if !runs::report(operator, name).await?.paused {
             return print(&format!("`{name}` is not paused"));
         }
-        resumed => resumed.map_err(|error| runs::request_failed("resume", name, error))?,
     }
+    operator.schedule(name).resume().await.map_err(failed)?;
     let next = next_run(operator, name).await?;
     print(&format!("resumed `{name}`; {next}"))
 }

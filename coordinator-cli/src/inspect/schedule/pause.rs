@@ -22,9 +22,9 @@ impl Change {
         let list = async || operator.schedules().await.context("cannot list the schedules");
         // Schedules that need no change are skipped, so an earlier request must not land afterward.
         let names: Vec<_> = list().await?.into_iter().map(|report| report.state.name).collect();
-        settle_requests(operator, &names)
-            .await
-            .with_context(|| format!("cannot {} the schedules", self.verb()))?;
+        settle_requests(operator, &names).await.map_err(|error| {
+            runs::write_failed(format!("cannot {} the schedules", self.verb()), error)
+        })?;
         let mut reports = list().await?;
         reports.retain(|report| match self {
             // A set only keeps a removed row because it may come back at any time.

@@ -5,8 +5,9 @@ use std::time::Duration;
 use coordinator_core::__private::SCHEDULE_REQUESTS;
 use coordinator_core::FencingToken;
 use coordinator_node::RunOutcome;
+use coordinator_servers::{Redis, RedisProgram};
 
-use crate::inspect::fixture::{Fleet, line_with, with_timeout};
+use crate::inspect::fixture::{Fleet, found, line_with, with_timeout};
 use crate::inspect::scene::{RARELY, Scene};
 
 #[tokio::test]
@@ -224,6 +225,23 @@ async fn a_request_that_changes_nothing_keeps_an_earlier_one_from_landing() {
         late.fence = FencingToken::new(late.fence.get() + 1);
         scene.fleet.assert_output(&format!("schedule {repeated}"), 0, part).await;
         assert!(!store.replace(group, &keyspace, page, &late).await.unwrap(), "{repeated}");
+        // A later resume time would skip the runs that have been due since the real one.
+        let stored = store.peek(group, &keyspace, page).await.unwrap().unwrap();
+        assert_eq!(stored.position, late.position, "{repeated}");
+    }
+}
+
+#[tokio::test]
+async fn pausing_exits_with_69_if_the_store_refuses_writes() {
+    let Some(program) = found("redis-bin", RedisProgram::find()) else { return };
+    let redis = Redis::start(&program, &[]).unwrap();
+    let fleet = Fleet::at(redis.url() + "?trust_empty_store=true");
+    let node = fleet.builder("a").start().await.unwrap();
+    tokio::spawn(node.schedule("backup", RARELY).run(|_| async { Ok(()) }));
+    fleet.until("schedules", |all| !all.is_empty()).await;
+    redis.ask(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
+    for line in ["schedule pause backup", "schedule pause --all"] {
+        fleet.assert_output(line, 69, "NOREPLICAS").await;
     }
 }
 
