@@ -95,12 +95,12 @@ async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         // The report includes the security warnings.
         Command::Doctor(_) => "coordinator::=info,coordinator_postgres::schema=warn",
         // Hide library warnings, which would garble tables and the live view. The exceptions are
-        // only logged while connecting or resizing.
+        // only logged while connecting, resizing or changing controls.
         _ => {
             "coordinator::=info,coordinator_postgres::schema=warn,\
              coordinator_postgres::read_only=warn,coordinator_redis::read_only=warn,\
              coordinator_mysql::read_only=warn,coordinator_backend_kit::security=warn,\
-             coordinator_node::placement::repeats=warn"
+             coordinator_node::placement::repeats=warn,coordinator_node::placement::store=warn"
         }
     });
     if matches!(command, Command::Exec(_) | Command::Cron(_)) {

@@ -217,13 +217,9 @@ impl GroupState {
     pub async fn unmark(&self) -> Result<bool> {
         let store = self.store()?;
         let group = store.group;
-        let mark = store.mark().await?;
+        let mark = store.settled_mark().await?;
         let risk = match mark.phase {
-            Phase::Open | Phase::Imported => {
-                // Raise the revision, so that a mark whose write had an unknown outcome can't land.
-                store.swap_mark(mark).await?;
-                return Ok(false);
-            }
+            Phase::Open | Phase::Imported => return Ok(false),
             Phase::Moving => None,
             Phase::Moved => Some(format!(
                 "group `{group}` has moved to `{}`, and any work that it has done there would be \

@@ -185,6 +185,18 @@ impl<'a> Store<'a> {
             .await
     }
 
+    /// Reads the mark. If the group is open, this first ensures that an earlier write with an unknown
+    /// outcome has either landed or never will.
+    pub(super) async fn settled_mark(&self) -> Result<Mark> {
+        let mut mark = self.mark().await?;
+        if mark.refusal(self.group).is_some() {
+            return Ok(mark);
+        }
+        // Losing the race is just as good, because the winner has raised the revision.
+        self.write_next_revision(&mut mark).await?;
+        self.mark().await
+    }
+
     /// Fails unless the stored mark still has this one's revision.
     pub(super) async fn confirm_mark(&self, mark: &Mark) -> Result<()> {
         if self.mark().await?.revision == mark.revision { Ok(()) } else { Err(self.changed()) }
@@ -194,10 +206,14 @@ impl<'a> Store<'a> {
     pub(super) async fn swap_mark(&self, mut mark: Mark) -> Result<Mark> {
         // `replace` alone would also succeed if the store had lost the mark.
         self.confirm_mark(&mark).await?;
+        if self.write_next_revision(&mut mark).await? { Ok(mark) } else { Err(self.changed()) }
+    }
+
+    /// Returns `false` if another process has written that revision first.
+    async fn write_next_revision(&self, mark: &mut Mark) -> Result<bool> {
         mark.revision = FencingToken::new(mark.revision.get() + 1);
         let new = StoredCheckpoint { fence: mark.revision, position: Some(mark.encode()) };
-        let is_stored = self.replace(&group_mark::KEYSPACE.into(), group_mark::SHARD, &new).await?;
-        if is_stored { Ok(mark) } else { Err(self.changed()) }
+        self.replace(&group_mark::KEYSPACE.into(), group_mark::SHARD, &new).await
     }
 
     pub(super) fn changed(&self) -> StateError {

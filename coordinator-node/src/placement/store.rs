@@ -13,6 +13,7 @@ use coordinator_core::{
     Holder, Key, Keyspace, LockError, Member, MembershipError, MembershipStore, Snapshot,
     StoredDocument, Swap, Swapped, Work,
 };
+use tracing::warn;
 
 use super::Result;
 use super::error::PlacementError;
@@ -157,13 +158,18 @@ impl Store {
     ) -> Result<bool> {
         let (group, keyspace) = control_store::location(self.group());
         let mut retries = self.retries();
+        let mut has_conflicted = false;
         loop {
             let stored = self.load(&group, &keyspace).await?;
             let decoded = decode(stored.as_ref());
             let before = decoded.as_ref().ok().cloned();
             let after = edit(decoded)?;
             // Write even if nothing changes, so that an earlier swap with an unknown outcome can't land.
+            // After a conflict, the other writer has already ruled that out.
             let is_changed = before.as_ref() != Some(&after);
+            if !is_changed && has_conflicted {
+                return Ok(false);
+            }
             let document = match &stored {
                 Some(stored) if !is_changed => stored.document.clone(),
                 _ => after.encode(),
@@ -171,8 +177,18 @@ impl Store {
             let mut swap =
                 Swap::new(group.clone(), keyspace.clone(), control_store::TOKEN, document);
             swap.expected = stored.map(|stored| stored.epoch);
-            if let Swapped::Stored(_) = self.swap(swap).await? {
-                return Ok(is_changed);
+            match self.swap(swap).await {
+                Ok(Swapped::Stored(_)) => return Ok(is_changed),
+                Ok(_) => has_conflicted = true,
+                // Quarantines are routine, and a startup script must not fail because of one.
+                Err(error) if !is_changed && is_quarantined(&error) => {
+                    warn!(
+                        "the controls need no change, but the store is quarantined; if an earlier \
+                         change timed out, repeat this request after the quarantine"
+                    );
+                    return Ok(false);
+                }
+                Err(error) => return Err(error),
             }
             retries.wait().await?;
         }
@@ -246,6 +262,13 @@ pub(super) fn check_work(keyspace: &Keyspace, document: &Document, work: &Work) 
         }
     };
     Err(PlacementError::rejected(problem))
+}
+
+fn is_quarantined(error: &PlacementError) -> bool {
+    let PlacementError::Unavailable { source } = error else {
+        return false;
+    };
+    matches!(source.downcast_ref().map(AssignmentError::kind), Some(ErrorKind::Quarantined { .. }))
 }
 
 fn part<T>(found: Option<T>, part: &'static str) -> Result<T> {

@@ -6,6 +6,7 @@ use coordinator_core::{
     FencingToken, Instance, Join, Position, Routing, ShardId, StoredCheckpoint, Swap,
 };
 use coordinator_node::{Node, ShardConfig};
+use futures_util::future::join_all;
 use serde_json::json;
 
 use crate::inspect::fixture::{Fleet, GROUP, with_timeout};
@@ -308,6 +309,34 @@ async fn unmarking_an_open_group_keeps_an_earlier_mark_from_landing() {
     };
     let keyspace = "coordinator:move".into();
     assert!(!store.replace(operator.group(), &keyspace, ShardId::new(0), &late).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_control_that_changes_nothing_succeeds_during_a_quarantine() {
+    let mut fleet = Fleet::new();
+    fleet.url += "?max_ttl_seconds=3600";
+    fleet.worker("a").await.shutdown().await.unwrap();
+    fleet
+        .assert_outputs(&[
+            ("restored", 0, "started a quarantine"),
+            ("controls --clear", 0, "has no controls"),
+            ("unfreeze", 0, "repeat this request after the quarantine"),
+            ("freeze", 1, "quarantined"),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn concurrent_requests_that_change_nothing_all_succeed() {
+    let fleet = Fleet::new();
+    let operator = fleet.builder("operator").operator().await.unwrap();
+    let (state, placement) = (operator.state(), operator.placement());
+    for was_marked in join_all((0..64).map(|_| state.unmark())).await {
+        assert!(!was_marked.unwrap());
+    }
+    for was_cordoned in join_all((0..64).map(|_| placement.uncordon("a"))).await {
+        assert!(!was_cordoned.unwrap());
+    }
 }
 
 #[tokio::test]
