@@ -56,6 +56,13 @@ async def until(condition):
     await asyncio.to_thread(block_until, condition)
 
 
+def run_in_shell(command, url):
+    """Run a `coordinator` command as an operator who has copied it from the log would."""
+    env = {"PATH": os.path.dirname(setting("CLI")), "COORDINATOR_URL": url}
+    options = {"env": env, "capture_output": True, "text": True, "timeout": DEADLINE}
+    return subprocess.run(command, shell=True, check=False, **options)
+
+
 class Proxy:
     """Forwards connections to a URL's server, but refuses them until `open`."""
 

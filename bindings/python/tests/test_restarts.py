@@ -31,6 +31,21 @@ def test_a_consumer_whose_retries_work_keeps_its_pace(memory_url):
     assert handled == list(range(FAILURES))
 
 
+async def test_a_shard_that_saves_between_its_failures_stays_on_its_member(node, peer):
+    tokens = asyncio.Queue()
+
+    async def work(shard):
+        tokens.put_nowait(shard.token)
+        await shard.save((await shard.load() or 0) + 1)
+        await asyncio.sleep(1.1)  # The saves of a shorter attempt don't count.
+        raise RuntimeError("no disk")
+
+    for member in node, peer:
+        member.shards("work", count=1)(work)
+    # Without progress, the shard would move once it had been failing for 5 s.
+    assert len({await soon(tokens.get()) for _ in range(8)}) == 1
+
+
 @pytest.mark.parametrize(
     "declare",
     [

@@ -1,15 +1,14 @@
 """What an operator sees when a table's handler fails or can't start."""
 
-import os
 import re
-import subprocess
 import threading
+import time
 
 import psycopg
 import pytest
 
 from coordinator_fleet import sync
-from support import DEADLINE, block_until, on, setting
+from support import DEADLINE, block_until, on, run_in_shell, setting
 
 pytestmark = on("postgres")
 
@@ -21,6 +20,49 @@ def create_events(postgres, schema, rows):
     return table
 
 
+def test_an_outbox_whose_batches_outlast_the_idle_timeout_drains(url, postgres, unique, caplog):
+    committed = []
+    with sync.Node(url, group="test") as node:
+        table = create_events(postgres, unique, 16)
+
+        @node.shards("outbox", count=1)
+        def send(shard):
+            with psycopg.connect(setting("POSTGRES_URL"), autocommit=True) as db:
+                for batch in shard.batches(table, idle_timeout=1):
+                    with db.transaction(), batch.claim_in(db) as ids:
+                        time.sleep(0.15 * len(ids))  # The sends.
+                    committed.extend(ids)
+
+        block_until(lambda: 16 in committed)
+    assert committed == list(range(1, 17))
+    assert "outlasting its idle timeout" in caplog.text
+
+
+def test_the_command_for_a_reset_sequence_works_with_any_names(url, postgres, unique, caplog):
+    def advice():
+        return re.search(r"stop the writers.* run `(.*)`, where ID", caplog.text)
+
+    committed = []
+    with sync.Node(url, group="Ann's bank") as node:
+        table = create_events(postgres, unique, 3)
+
+        @node.shards("-all balances", count=1, restart_at_most=0.1)
+        def consume(shard):
+            with psycopg.connect(setting("POSTGRES_URL"), autocommit=True) as db:
+                for batch in shard.batches(table):
+                    with db.transaction(), batch.claim_in(db) as ids:
+                        pass
+                    committed.extend(ids)
+
+        block_until(lambda: 3 in committed)
+        postgres.execute(f"truncate {table} restart identity")
+        block_until(advice)
+        assert run_in_shell(advice()[1].replace("--to ID", "--to 0"), url).returncode == 0
+        postgres.execute(f"insert into {table} default values")
+        block_until(lambda: len(committed) > 3)
+    assert committed == [1, 2, 3, 1]
+
+
 @pytest.mark.parametrize(("poison", "recovers"), [(1, False), (60, False), (60, True)])
 def test_the_logged_command_skips_only_the_poison_row(
     url, postgres, unique, caplog, poison, recovers
@@ -29,9 +71,7 @@ def test_the_logged_command_skips_only_the_poison_row(
         return re.search(rf"row {poison} of .* keeps failing.* run `(.*)`", caplog.text)
 
     def run_advice():
-        env = {"PATH": os.path.dirname(setting("CLI")), "COORDINATOR_URL": url}
-        options = {"env": env, "capture_output": True, "text": True, "timeout": DEADLINE}
-        return subprocess.run(advice()[1], shell=True, check=False, **options)
+        return run_in_shell(advice()[1], url)
 
     def applied():
         return [id for (id,) in postgres.execute(f"select id from {unique}.applied order by id")]

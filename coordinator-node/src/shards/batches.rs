@@ -10,7 +10,7 @@ use coordinator_postgres::{Batch, BatchConfig, BatchError, EventTable};
 use super::OwnedShard;
 use super::checkpoint::watch_fence;
 use super::keyspace::ShardLease;
-use super::poison::FailedEvent;
+use super::poison::{FailedEvent, option};
 use super::table_source;
 use crate::lease::LeaseView;
 
@@ -73,7 +73,13 @@ impl OwnedShard {
         });
         let lease = self.lease.state.lease_info();
         let group = &served.context.group;
-        let reader = Arc::new(ShardReader::new(table, config, guard, lease, group, self.count())?);
+        let reset = format!(
+            "coordinator checkpoint reset {} --to ID --live {}",
+            option("all", served.keyspace.as_str()),
+            option("group", group.as_str())
+        );
+        let reader = ShardReader::new(table, config, guard, lease, group, self.count(), reset)?;
+        let reader = Arc::new(reader);
         let owner = Arc::downgrade(&self.lease);
         served.table_readers.insert(self.lease.id(), owner, reader.clone())?;
         self.lease.mark_consumer();

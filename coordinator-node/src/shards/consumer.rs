@@ -20,6 +20,7 @@ use tracing::warn;
 use super::checkpoint::outcome;
 use super::guard::OwnedShard;
 use super::keyspace::ConsumedTopic;
+use super::poison::option;
 use super::source_check;
 use crate::bus::{Incoming, ShardedTopic};
 use crate::errors::SaveError;
@@ -333,8 +334,9 @@ pub enum ConsumeError {
     /// store. The checkpoint is left unchanged.
     #[error(
         "cannot resume from the checkpoint of `{keyspace}`: {}; to replay every stored message, run \
-         `coordinator checkpoint reset --all {keyspace} --live` with your `--group`",
-        with_causes(&**source)
+         `coordinator checkpoint reset {} --live` with your `--group`",
+        with_causes(&**source),
+        option("all", keyspace.as_str())
     )]
     BadCursor {
         /// The keyspace.

@@ -35,7 +35,8 @@ pub struct ShardReader {
     checkpoint: Arc<CheckpointId>,
     consumer: Arc<Consumer>,
     connections: Weak<Connections>,
-    group: Group,
+    /// The command that sets every shard's position to `ID`.
+    reset_command: String,
     key: Key,
     abandoned: AbandonedBatches,
     /// `None` until the first batch.
@@ -65,6 +66,7 @@ impl ShardReader {
         lease: &Lease,
         group: &Group,
         count: NonZeroU16,
+        reset_command: String,
     ) -> Result<Self, BatchError> {
         let poller = table.poller.clone();
         let is_same_store = table.connections.upgrade().is_some_and(|it| it.store == lease.store);
@@ -93,7 +95,7 @@ impl ShardReader {
             checkpoint,
             consumer,
             connections: table.connections.clone(),
-            group: group.clone(),
+            reset_command,
             key: lease.key.clone(),
             abandoned,
             progress: Mutex::new(None),
@@ -264,22 +266,18 @@ impl ShardReader {
     }
 
     fn explain(&self, obstacle: &Obstacle<'_>) -> BatchError {
-        let keyspace = self.consumer.guard.keyspace();
-        let group = &self.group;
-        let reset = format!(
-            "`coordinator checkpoint reset --all {keyspace} --to ID --live --group {group}`"
-        );
+        let reset = &self.reset_command;
         self.rejected(match obstacle {
             Obstacle::Table(problem) => (*problem).to_owned(),
             Obstacle::NotAnId(text) => format!(
                 "the shard's checkpoint `{}` isn't an ID; use a keyspace for each consumer, or set \
-                 the position with {reset}",
+                 the position with `{reset}`",
                 excerpt(text)
             ),
             Obstacle::AboveSequence { position, drawn } => format!(
                 "stop the writers, or new rows will be skipped; the shard's position is \
                  {position}, but the sequence is at {drawn}, because it was reset or the \
-                 checkpoint is newer than the table; then run {reset}, where ID is just below \
+                 checkpoint is newer than the table; then run `{reset}`, where ID is just below \
                  the first row that still has to be handled (0 if the table has only new rows)"
             ),
         })
