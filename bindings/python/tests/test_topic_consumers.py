@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 import queue
 import re
 import subprocess
@@ -14,7 +13,7 @@ import pytest
 
 from coordinator_fleet import Gap, Invalid, LeaseLost, connect, sync
 from coordinator_fleet.testing import Sandbox
-from support import DEADLINE, block_until, on, setting, soon
+from support import DEADLINE, block_until, on, run_in_shell, setting, soon
 
 
 def durable(url):
@@ -279,9 +278,7 @@ def test_an_unsafe_setup_is_invalid(url, is_durable, count, checkpoint, advice):
 @on("postgres", "redis")
 def test_the_logged_command_skips_a_message_that_always_fails(url, caplog):
     def run(command):
-        env = {"PATH": os.path.dirname(setting("CLI")), "COORDINATOR_URL": durable(url)}
-        options = {"env": env, "capture_output": True, "text": True, "timeout": DEADLINE}
-        return subprocess.run(command, shell=True, check=False, **options)
+        return run_in_shell(command, durable(url))
 
     def advice():
         return re.search(r"message (\S+) of .* run `(.*)`", caplog.text)
@@ -307,6 +304,29 @@ def test_the_logged_command_skips_a_message_that_always_fails(url, caplog):
         repeated = run(command)
         assert repeated.returncode == 1
         assert "its position has moved" in repeated.stderr
+
+
+@on("redis")
+def test_save_every_refuses_the_logged_command_after_an_outage(url, caplog):
+    def advice():
+        return re.search(r"keeps failing.* run `(.*)`", caplog.text)
+
+    is_up, seen = threading.Event(), queue.Queue()
+    with sync.Node(durable(url), group="test") as node:
+        for text in "123":
+            node.publish("orders", text)
+
+        @node.shards("shipping", count=1)
+        def consume(shard):
+            for message in shard.consume("orders", save_every=3600):
+                if not is_up.is_set():
+                    raise ConnectionError("the warehouse is down")
+                seen.put(message.text)
+
+        block_until(advice)
+        is_up.set()
+        assert [seen.get(timeout=DEADLINE) for _ in range(3)] == list("123")
+        assert "its position has moved" in run_in_shell(advice()[1], durable(url)).stderr
 
 
 @on("postgres", "redis")

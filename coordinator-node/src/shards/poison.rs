@@ -7,7 +7,7 @@ use tracing::warn;
 use super::keyspace::ShardLease;
 
 /// How many times in a row an event must fail before it is logged.
-const REPEATED: u32 = 3;
+pub(super) const REPEATED: u32 = 3;
 
 /// A single row or message that a shard's work has failed on.
 pub(super) struct FailedEvent<'a> {

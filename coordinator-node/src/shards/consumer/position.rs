@@ -12,7 +12,7 @@ use super::loss::{self, Loaded};
 use crate::errors::SaveError;
 use crate::shards::guard::OwnedShard;
 use crate::shards::keyspace::{ConsumedTopic, LossMark, ShardLease};
-use crate::shards::poison::FailedEvent;
+use crate::shards::poison::{FailedEvent, REPEATED};
 
 /// How a cursor is written. Each language keeps the form that its own `load` returns as a cursor, so
 /// that a hand-written loop can take over from a consumer.
@@ -130,8 +130,12 @@ impl Position {
         if let Some(cursor) = &cursor {
             let text = self.format.write(cursor);
             self.current = Current::Saving(cursor.clone());
-            // A loss is only settled by a stored position (U32).
-            if self.interval.is_zero() || self.loss.is_some() {
+            // A loss is only settled by a stored position (U32), and the logged command that skips
+            // this message is only refused once the position has moved (U33).
+            if self.interval.is_zero()
+                || self.loss.is_some()
+                || self.consumed.failures() >= REPEATED
+            {
                 shard.save(&text).await?;
             } else {
                 let deferred = &self.consumed.deferred;

@@ -77,6 +77,11 @@ impl ConsumedTopic {
         })
     }
 
+    /// Returns how many times in a row the work has failed on its item.
+    pub(crate) fn failures(&self) -> u32 {
+        self.unhandled.lock().as_ref().map_or(0, |item| item.failures)
+    }
+
     pub(super) fn has_unhandled(&self) -> bool {
         self.unhandled.lock().is_some()
     }
