@@ -6,7 +6,7 @@ import subprocess
 from typing import Any
 
 from coordinator_fleet import Lease, Node, sync
-from support import block_until, on, setting
+from support import block_until, on, run_in_shell, setting
 
 ERROR = "cannot reach postgres://app:hunter2@db/app"
 
@@ -41,3 +41,8 @@ def test_status_shows_a_blocking_leader_that_keeps_failing(url: str, blocking: s
         raise RuntimeError(ERROR)
 
     assert_reported(url, blocking.id)
+
+    blocking.close()
+    status = run_in_shell("coordinator status --group test", url)
+    assert "mailer failed" in status.stdout
+    assert "check --group" not in status.stderr
