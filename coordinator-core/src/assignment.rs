@@ -202,7 +202,7 @@ pub trait AssignmentStore: Send + Sync + 'static {
     }
 
     /// Returns whether every process receives every swap, so that `changed` never misses one and
-    /// costs no requests. Not part of the public API.
+    /// costs no requests. Only wrappers should use this, to forward it.
     #[doc(hidden)]
     fn __is_mirrored(&self) -> bool {
         false

@@ -364,7 +364,8 @@ pub trait ClusterBus: Send + Sync + 'static {
     }
 
     /// Lists the topics that start with `prefix` and have durable messages, even if this connection
-    /// isn't durable. Returns `None` if the bus can't tell. Not part of the public API.
+    /// isn't durable. Returns `None` if the bus can't tell. Only wrappers should use this, to
+    /// forward it.
     #[doc(hidden)]
     async fn __stored_topics(&self, prefix: &Topic) -> Result<Option<Vec<Topic>>, BusError> {
         let _ = prefix;
@@ -372,7 +373,8 @@ pub trait ClusterBus: Send + Sync + 'static {
     }
 
     /// Returns when the message at a single topic's `cursor` was stored, in Unix milliseconds on the
-    /// store's clock, if the bus can tell without a request. Not part of the public API.
+    /// store's clock, if the bus can tell without a request. Only wrappers should use this, to
+    /// forward it.
     #[doc(hidden)]
     fn __stored_at(&self, cursor: &Cursor) -> Option<u64> {
         let _ = cursor;

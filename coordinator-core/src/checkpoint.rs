@@ -332,7 +332,7 @@ pub trait CheckpointStore: Send + Sync + 'static {
     }
 
     /// Returns `Some` if this is a simulated store whose checkpoints and clock can't change
-    /// unexpectedly until the future completes. Not part of the public API.
+    /// unexpectedly until the future completes. Only wrappers should use this, to forward it.
     #[doc(hidden)]
     fn __next_change(&self) -> Option<NextChange> {
         None

@@ -1,4 +1,4 @@
-//! Shared types and backend traits for Coordinator.
+//! Shared types, backend traits and state machines for Coordinator.
 //!
 //! This crate is deterministic: it performs no I/O, reads no clocks and spawns no tasks.
 //!
@@ -25,11 +25,19 @@
 //! clause. The [`rules`] module implements the logic of the first four traits as pure functions,
 //! and `coordinator-backend-kit` builds a complete store on top of it.
 //!
+//! If you wrap another backend, forward every method, including the hidden ones that the manual
+//! lists under "Writing a backend".
+//!
+//! # Without the node
+//!
+//! The [`machine`] module has the state machines for elections, leases and resharding. You can run
+//! them over your own transport, with or without an async runtime.
+//!
 //! # Stability
 //!
-//! Items hidden from this documentation, including the `machine`, `relay` and `trust` modules, are
-//! meant for Coordinator's own crates. Hidden items from earlier releases remain available, but new
-//! code shouldn't use them. The `__private` module is not public API and can change in any release.
+//! Items hidden from this documentation are meant for Coordinator's own crates. Hidden items from
+//! earlier releases remain available, but new code shouldn't use them, except to forward a trait's
+//! methods. The `__private` module is not public API and can change in any release.
 
 // Ids such as T1 in comments refer to the rules in docs/internals/protocols.md.
 
@@ -47,7 +55,6 @@ mod guarantees;
 mod guard;
 mod items;
 mod lock;
-#[doc(hidden)]
 pub mod machine;
 mod member;
 mod member_cache;
@@ -67,7 +74,6 @@ mod store_status;
 mod strategy;
 mod time;
 mod topic;
-#[doc(hidden)]
 pub mod trust;
 mod ttl;
 mod url_mistakes;

@@ -391,7 +391,7 @@ pub trait LockBackend: Send + Sync + 'static {
     }
 
     /// Hints that a release is waiting for a renewal, so the backend should stop delaying renewals
-    /// to batch them. Not part of the public API.
+    /// to batch them. Only wrappers should use this, to forward it.
     // See P20 and W6.
     #[doc(hidden)]
     fn __flush_renewals(&self) {}

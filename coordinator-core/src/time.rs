@@ -80,7 +80,7 @@ pub trait Clock: Send + Sync + 'static {
     fn wall_millis(&self) -> u64;
 
     /// Returns `Some` if this is a simulated clock that follows tokio's paused clock exactly, until
-    /// the future completes. Not part of the public API.
+    /// the future completes. Only wrappers should use this, to forward it.
     #[doc(hidden)]
     fn __next_change(&self) -> Option<NextChange> {
         None

@@ -3,19 +3,22 @@
 //!
 //! The store expires a lease one TTL after granting it. The holder starts its timer before it sends
 //! the request and subtracts a safety margin, so its window always expires first, no matter how
-//! slow the round trip is. The state machines compute the deadline with [`LeaseTiming::until`], and
-//! the guards in `coordinator-node` check it on every use.
+//! slow the round trip is. The [state machines](crate::machine) compute the deadline with
+//! [`LeaseTiming::until`]. Compare it with the clock every time you rely on the lease.
 
 use std::time::Duration;
 
 use crate::time::Moment;
+#[doc(hidden)]
 pub use crate::ttl::{BadTtl, DEFAULT_TTL, MAX_TTL, MIN_TTL};
 
 /// The highest `max_ttl` that any store accepts.
 const HIGHEST_LIMIT: Duration = Duration::from_hours(24);
 /// The lower bound on the default margin.
+#[doc(hidden)]
 pub const MIN_MARGIN: Duration = Duration::from_millis(50);
 /// The assumed bound on clock drift: every clock runs at 1 ± 1/`RATE` times real time (A-RATE).
+#[doc(hidden)]
 pub const RATE: u32 = 1_000;
 
 /// The longest interval between renewals, so that a long TTL is available for riding out an outage.
@@ -53,8 +56,9 @@ impl LeaseTiming {
         Self::with_limit(ttl, Some(margin), MAX_TTL)
     }
 
-    /// Creates a `LeaseTiming` for a store whose `max_ttl` is `limit` instead of [`MAX_TTL`] (I4).
-    /// Pass `None` for the default margin.
+    /// Creates a `LeaseTiming` for a store whose `max_ttl` is `limit` instead of [`MAX_TTL`]. Pass
+    /// `None` for the default margin.
+    // See I4.
     pub fn with_limit(
         ttl: Duration,
         margin: Option<Duration>,
@@ -77,12 +81,14 @@ impl LeaseTiming {
     /// window ends, as `exec` does. Such a holder renews more often, so that it survives equally
     /// long outages. The trust window is the same.
     #[must_use]
+    #[doc(hidden)]
     pub const fn stopping_early(mut self) -> Self {
         self.stops_early = true;
         self
     }
 
     /// Returns how long before the end of the trust window the holder begins to stop its work.
+    #[doc(hidden)]
     pub fn stop_lead(&self) -> Duration {
         if self.stops_early { self.ttl / 5 } else { Duration::ZERO }
     }
@@ -103,13 +109,15 @@ impl LeaseTiming {
     }
 
     /// Returns the end of the trust window for a request sent at `sent_at`. Read the clock *before*
-    /// sending, so that a slow round trip can only shorten the window (T1).
+    /// sending, so that a slow round trip can only shorten the window.
+    // See T1.
     pub fn until(&self, sent_at: Moment) -> Moment {
         sent_at + self.window()
     }
 
     /// Returns the renewal interval, which is short enough that the work survives an outage of half
-    /// the TTL (T6).
+    /// the TTL.
+    // See T6.
     pub const fn renew_every(&self) -> Duration {
         if self.stops_early {
             self.fraction(10, Duration::from_secs(5))
@@ -125,12 +133,14 @@ impl LeaseTiming {
 
     /// Returns the longest delay before retrying a failed renewal or heartbeat while the trust
     /// window is open (T6).
+    #[doc(hidden)]
     pub const fn renewal_retry_delay(&self) -> Duration {
         self.fraction(40, MAX_RENEWAL_RETRY_DELAY)
     }
 
     /// Returns the longest delay before retrying any other failed request. It stops growing with
     /// the TTL, so that a long TTL doesn't slow down the recovery from an outage.
+    #[doc(hidden)]
     pub const fn max_retry_delay(&self) -> Duration {
         self.fraction(3, MAX_RETRY_DELAY)
     }
@@ -140,6 +150,7 @@ impl LeaseTiming {
     ///
     /// Each attempt gets half of the time that is left. A slow store therefore sees few extra
     /// requests, and the last attempts come just before the work would stop.
+    #[doc(hidden)]
     pub fn repeat_at(&self, sent_at: Moment, until: Moment) -> Moment {
         let left = until.since(sent_at).saturating_sub(self.stop_lead());
         sent_at + (left / 2).max(self.renewal_retry_delay())
@@ -172,7 +183,8 @@ impl LeaseTiming {
     }
 
     /// Returns how often a holder must check its clock. These checks are needed because async
-    /// timers stop while the machine is suspended (T5).
+    /// timers stop while the machine is suspended.
+    // See T5.
     pub const fn clock_check_interval(&self) -> Duration {
         self.fraction(10, Duration::from_secs(3))
     }
@@ -184,7 +196,8 @@ impl LeaseTiming {
         self.clock_check_interval()
     }
 
-    /// Returns how long to wait to be sure that `duration` has elapsed on any other clock (A-RATE).
+    /// Returns how long to wait to be sure that `duration` has elapsed on any other clock.
+    // See A-RATE.
     pub fn with_drift(duration: Duration) -> Duration {
         duration.saturating_add(duration / RATE * 2)
     }

@@ -1,7 +1,7 @@
 //! Acquires, renews and releases one lease. Elections and locks are both built on this machine.
 //!
-//! A machine runs a single *campaign* (trying to acquire the lease), followed by at most one *term*
-//! (holding it). To campaign again, create a new machine with a new claim.
+//! A [`LeaseMachine`] runs a single *campaign* (trying to acquire the lease), followed by at most one
+//! *term* (holding it). To campaign again, create a new machine with a new claim.
 //!
 //! ```text
 //!               tick or hint                  late grant
@@ -28,36 +28,106 @@
 //! [`Patience`] setting doesn't allow a retry. The machine then moves to `Releasing` if the lease
 //! was granted, and to `Finished` otherwise.
 //!
-//! # The trust window
+//! # Driving the machine
 //!
-//! The holder may rely on the lease until `ttl − margin` after it *sent* its request, so it always
-//! stops before the store expires the lease (T1). It renews at least three times per TTL (T6). Each
-//! successful renewal extends the window (T4). Once the window expires, the term is over,
-//! regardless of any response that arrives later (T2). If a grant arrives after its window has
-//! already expired, the machine stays in `Confirming` until a renewal opens a new window (T3).
+//! Besides [ticks](super#driving-a-machine), the driver has three jobs:
 //!
-//! A renewal that fails is retried promptly, and one that goes unanswered is repeated (T7). The
-//! earlier request stays valid, so a slow response still extends the window.
+//! 1. Send [`Action::Acquire`], [`Action::Renew`] and [`Action::Release`] to a store that meets the
+//!    [`LockBackend`](crate::LockBackend) contract. Answer every request. If its deadline passes,
+//!    answer [`Event::Failed`] with [`ErrorKind::Indeterminate`]. Hold back a release while a renewal
+//!    is in flight, because a renewal that arrives later can restore the lease after data loss.
+//! 2. Start the work at [`Action::Elected`], and let it act only while the clock is before the latest
+//!    `until`, which [`Action::Trust`] extends.
+//! 3. Stop the work at [`Action::Lose`]. Deliver [`Event::WorkStopped`] once the work has stopped,
+//!    for that or any other reason.
+//!
+//! # Guarantees
+//!
+//! The holder may rely on the lease until `ttl − margin` after it *sent* its request, so its
+//! [trust window](crate::trust) ends before the store expires the lease. Each successful renewal
+//! extends the window. Once the window expires, the term is over, regardless of any response that
+//! arrives later. If a grant arrives after its window has already expired, the machine stays in
+//! `Confirming` until a renewal opens a new window.
+//!
+//! The lease is never released before [`Event::WorkStopped`]. If the work never stops, the lease is
+//! left to expire. Renewals continue during a drain, but not while the work is stalled.
+//!
+//! # Example
+//!
+//! The store grants the lease, and becomes unreachable after 20 s. The term ends before the store
+//! could grant the lease to anyone else.
+//!
+//! ```
+//! use std::collections::VecDeque;
+//! use std::time::Duration;
+//!
+//! use coordinator_core::machine::lease::{Action, Config, Event, LeaseMachine, Patience};
+//! use coordinator_core::trust::LeaseTiming;
+//! use coordinator_core::{Claim, ClaimId, ErrorKind, FencingToken, Instance, Moment};
+//! use rand::{SeedableRng, rngs::StdRng};
+//!
+//! let trust = LeaseTiming::new(Duration::from_secs(10))?;
+//! let instance = Instance::from_random(1);
+//! let claim = Claim::new("report".into(), "a".into(), instance, ClaimId::new(1), trust.ttl());
+//! let config = Config { claim, trust, patience: Patience::Wait, wakes: false, stall_limit: None };
+//! let mut now = Moment::ZERO;
+//! let mut machine = LeaseMachine::new(config, now, StdRng::seed_from_u64(1));
+//!
+//! let outage = now + Duration::from_secs(20);
+//! let mut expires_at = now; // when the store would expire the lease
+//! let mut lost_at = None;
+//! let mut events = VecDeque::new();
+//! 'term: loop {
+//!     let event = events.pop_front().unwrap_or_else(|| {
+//!         now = now.max(machine.deadline().expect("no request is in flight"));
+//!         Event::Tick
+//!     });
+//!     for action in machine.step(now, event) {
+//!         match action {
+//!             Action::Acquire { request, .. } => {
+//!                 expires_at = now + trust.ttl();
+//!                 events.push_back(Event::Granted { request, token: FencingToken::new(1) });
+//!             }
+//!             Action::Renew { request, .. } if now < outage => {
+//!                 expires_at = now + trust.ttl();
+//!                 events.push_back(Event::Renewed { request });
+//!             }
+//!             Action::Renew { request, .. } | Action::Release { request, .. } => {
+//!                 events.push_back(Event::Failed { request, kind: ErrorKind::Unavailable });
+//!             }
+//!             // The work may run until then.
+//!             Action::Elected { until, .. } | Action::Trust { until } => assert!(until < expires_at),
+//!             Action::Lose { .. } => {
+//!                 lost_at = Some(now);
+//!                 events.push_back(Event::WorkStopped);
+//!             }
+//!             Action::Finish(_) => break 'term,
+//!             Action::WaitTurn | Action::Drain { .. } => {}
+//!         }
+//!     }
+//! }
+//! assert!(lost_at.is_some_and(|at| outage < at && at < expires_at));
+//! # Ok::<(), coordinator_core::BadTtl>(())
+//! ```
 //!
 //! # Unknown outcomes
 //!
 //! An acquire that times out may still have succeeded. Every retry uses the same claim, so the
-//! store returns the existing grant instead of creating a new one (W4). This has two consequences:
+//! store returns the existing grant instead of creating a new one. This has two consequences:
 //!
 //! - The oldest unresolved acquire may have created the grant, so the trust window is measured from
 //!   when that request was sent.
 //! - A withdrawn campaign keeps retrying for up to one TTL, to find and release any such grant.
 //!
-//! # Ending a term
-//!
-//! The order is fixed: the work stops, the term ends, and then the lease is released (W1). Renewals
-//! continue during a drain, but not while the work is stalled (W3). If the trust window expires
-//! before the work stops, the work is canceled (W2). If the work never stops, the lease is left to
-//! expire.
-//!
-//! The driver in `coordinator-node` adds a few rules that this machine doesn't model. The driver
-//! pauses work after an alarm, holds back the release while a renewal is in flight (W6), and
-//! rejects grants while a required guarantee is missing.
+//! A renewal that fails is retried promptly, and one that goes unanswered is repeated. The earlier
+//! request stays valid, so a slow response still extends the window.
+
+// See T1, T2, T3, T4, T6 and T7 for the trust window, W4 for unknown outcomes, and W1, W2 and W3 for
+// the end of a term.
+//
+// The driver in `coordinator-node` adds a few rules that this machine doesn't model. The driver
+// pauses work after an alarm, holds back the release while a renewal is in flight (W6), and
+// rejects grants while a required guarantee is missing.
 
 mod campaign;
 mod protocol;
@@ -195,6 +265,7 @@ impl LeaseMachine {
 
     /// Copies the machine with a new random generator, so that a model checker can explore
     /// alternatives.
+    #[doc(hidden)]
     pub fn fork(&self, random: StdRng) -> Self {
         Self {
             config: self.config.clone(),

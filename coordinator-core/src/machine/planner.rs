@@ -1,8 +1,19 @@
-//! Decides which member owns each shard in a keyspace.
+//! Moves the shards of a keyspace between members, so that no shard has two owners.
 //!
-//! Every process that serves the keyspace has a planner, but only the holder of the planner lease
-//! is active. The active planner works in *rounds*: it reads the members, compares them with the
-//! assignment document, and swaps in a new document if any shards need to move.
+//! If you only need to compute a placement, call a [`Strategy`] instead:
+//!
+//! ```
+//! # use coordinator_core::{Candidate, PlacementInput, Sticky, Strategy};
+//! let members = ["a", "b", "c", "d"].map(Candidate::new);
+//! let held = [0, 0, 1, 1, 2, 2, 0, 1].map(Some); // each shard's owner before `d` joined
+//! let owners = Sticky::new().target(&PlacementInput::new(&members, &held));
+//! # assert_eq!(owners.iter().filter(|owner| **owner == Some(3)).count(), 2);
+//! ```
+//!
+//! A [`Planner`] gets from one placement to the next while the shards are running. Every process
+//! that serves the keyspace can have one, but only the holder of a [lease](super::lease) is active.
+//! The active planner works in *rounds*: it reads the members, compares them with the assignment
+//! [`Document`], and swaps in a new document if any shards need to move.
 //!
 //! ```text
 //!            lease acquired            document read
@@ -15,13 +26,12 @@
 //!                                                              unknown outcome
 //! ```
 //!
-//! `Fencing`, `Loading` and `Swapping` correspond to the `Lead`, `Load` and `Swap` requests, only
-//! one of which is in flight at a time. A change in store identity also forces a reload, and so
-//! does a member that reports a newer epoch (S14). Member snapshots are read concurrently with these
-//! requests, either after a hint or when a member may have expired. The planner needs a snapshot
-//! before it can plan in the `Ready` state.
+//! `Fencing`, `Loading` and `Swapping` correspond to the `Lead`, `Load` and `Swap` requests. A change
+//! in store identity also forces a reload, and so does a member that reports a newer epoch. The
+//! planner reads the members concurrently with these requests, either after a hint or when a member
+//! may have expired.
 //!
-//! Each swap advances a shard by at most one state transition:
+//! Each swap advances a shard's [`Slot`](crate::Slot) by at most one transition:
 //!
 //! ```text
 //!          grant            revoke
@@ -32,12 +42,115 @@
 //!              Owned with a new token, or Free
 //! ```
 //!
-//! Safety doesn't depend on there being only one planner (S2). A shard changes owner only after its
-//! owner acks the revocation or the owner's incarnation ends, and neither can be undone. The store
-//! also verifies the token, the epoch and the ended incarnations during the swap.
+//! # Driving the machine
 //!
-//! `term` tracks requests and timers, `view` joins the document with the members, and `fixed`,
-//! `dense` and `items` propose new documents.
+//! Besides [ticks](super#driving-a-machine), the driver has four jobs:
+//!
+//! 1. Deliver [`PlannerEvent::Leading`] when this process acquires the planner's lease, and
+//!    [`PlannerEvent::Lost`] when it loses it. Release the lease at [`PlannerAction::Resign`].
+//! 2. Answer every request, from a store that meets the contracts of
+//!    [`AssignmentStore`](crate::AssignmentStore) and [`MembershipStore`](crate::MembershipStore).
+//! 3. Deliver [`PlannerEvent::Beat`] after each of this process's heartbeats. Without one in the last
+//!    TTL, the planner assumes an outage, and leaves expired members their shards.
+//! 4. Deliver [`PlannerEvent::Changed`] when the members or their reports may have changed.
+//!
+//! Each member has three:
+//!
+//! 1. **List the keyspace in [`Profile::keyspaces`](crate::Profile::keyspaces).** The planner gives
+//!    other members no shards, so it plans nothing if nobody lists the keyspace.
+//! 2. Run a shard only while the newest document that it has read says that its incarnation owns it,
+//!    and only within the [trust window](crate::trust) of its last successful heartbeat.
+//! 3. Stop revoked shards, and say so with a [`KeyspaceReport`](crate::KeyspaceReport) in its
+//!    heartbeats. A member that doesn't is evicted.
+//!
+//! # Guarantees
+//!
+//! A shard changes owner only after its owner acks the revocation or the owner's incarnation ends,
+//! and neither can be undone. Each grant has a higher token than the shard's previous one. This holds
+//! even if two planners are active, because the store verifies the planner's token, the epoch and the
+//! ended incarnations during the swap. The exception is [`Handoff::Immediate`], which doesn't wait.
+//!
+//! # Example
+//!
+//! Three members share 12 shards, and then a fourth joins. The store here accepts every swap. A real
+//! one must check it, as [`AssignmentRecord`](crate::rules::AssignmentRecord) does.
+//!
+//! ```
+//! use std::collections::{BTreeSet, VecDeque};
+//! use std::sync::Arc;
+//! use std::time::Duration;
+//!
+//! use coordinator_core::machine::planner::{Planner, PlannerAction, PlannerConfig, PlannerEvent};
+//! use coordinator_core::{
+//!     Epoch, FencingToken, Incarnation, Instance, Keyspace, KeyspaceReport, Layout, Member, Moment,
+//!     PlannerFence, Routing, Snapshot, Sticky, StoredDocument, Swapped, Versions,
+//! };
+//!
+//! let orders = Keyspace::new("orders");
+//! let config = PlannerConfig::new(orders.clone(), Layout::Fixed { shards: 12 }, Routing::default());
+//! let member = |name: &str, random| {
+//!     let instance = Instance::from_random(random);
+//!     let mut member = Member::new(name.into(), Incarnation::new(1), instance, config.ttl);
+//!     member.profile.keyspaces.insert(orders.clone());
+//!     member
+//! };
+//! let mut members = vec![member("a", 1), member("b", 2), member("c", 3)];
+//! let mut stored: Option<StoredDocument> = None;
+//!
+//! let mut planner = Planner::new(config.clone(), Arc::new(Sticky::new()));
+//! let mut events = VecDeque::from([PlannerEvent::Leading { token: FencingToken::new(1) }]);
+//! for second in 0..20 {
+//!     let now = Moment::since_origin(Duration::from_secs(second));
+//!     if second == 10 {
+//!         assert_eq!(shard_counts(&planner, &members), [4, 4, 4]);
+//!         members.push(member("d", 4));
+//!     }
+//!     // The members read the document, stop their revoked shards, and report that they have.
+//!     let seen = stored.as_ref().map(|it| it.epoch).unwrap_or_default();
+//!     for member in &mut members {
+//!         member.report.insert(orders.clone(), KeyspaceReport { seen, draining: BTreeSet::new() });
+//!     }
+//!     let beat = PlannerEvent::Beat { memory: "store-1".into() };
+//!     events.extend([beat, PlannerEvent::Changed, PlannerEvent::Tick]);
+//!
+//!     while let Some(event) = events.pop_front() {
+//!         for action in planner.step(now, event) {
+//!             events.push_back(match action {
+//!                 PlannerAction::Lead { request, .. } => {
+//!                     let answer = Ok(PlannerFence::Led(stored.clone()));
+//!                     PlannerEvent::LeadAnswered { request, answer }
+//!                 }
+//!                 PlannerAction::Load { request } => {
+//!                     PlannerEvent::LoadAnswered { request, answer: Ok(stored.clone()) }
+//!                 }
+//!                 PlannerAction::ReadSnapshot { request } => {
+//!                     let snapshot = Snapshot { versions: Versions::default(), members: members.clone() };
+//!                     PlannerEvent::SnapshotAnswered { request, answer: Ok(Arc::new(snapshot)) }
+//!                 }
+//!                 PlannerAction::Swap(swap) => {
+//!                     let epoch = Epoch::new(swap.floor.unwrap_or_default().get() + 1);
+//!                     stored = Some(StoredDocument { epoch, document: swap.document });
+//!                     let answer = Ok(Swapped::Stored(epoch));
+//!                     PlannerEvent::SwapAnswered { request: swap.request, answer }
+//!                 }
+//!                 PlannerAction::Evict { .. } | PlannerAction::Resign { .. } => {
+//!                     unreachable!("the members and the store are healthy")
+//!                 }
+//!             });
+//!         }
+//!     }
+//! }
+//! assert_eq!(shard_counts(&planner, &members), [3, 3, 3, 3]);
+//!
+//! fn shard_counts(planner: &Planner, members: &[Member]) -> Vec<usize> {
+//!     let document = planner.document().expect("a plan was stored");
+//!     let count = |it: &Member| document.shards_of(&(it.id.clone(), it.incarnation)).count();
+//!     members.iter().map(count).collect()
+//! }
+//! ```
+
+// See S2 and S14. `term` tracks requests and timers, `view` joins the document with the members, and
+// `fixed`, `dense` and `items` propose new documents.
 
 mod dense;
 pub(crate) mod directives;
@@ -95,22 +208,27 @@ pub struct PlannerConfig {
     pub routing: Routing,
     /// How a dense keyspace switches to a new split. Ignored in the fixed layout.
     pub handoff: Handoff,
-    /// How long to batch further joins into a single plan after a membership change (S6). Defaults
-    /// to 1 s.
+    /// How long to batch further joins into a single plan after a membership change. Defaults to
+    /// 1 s.
+    // See S6.
     pub reshard_interval: Duration,
-    /// How long shards stay reserved for an absent member with a static name (S5). Defaults to
-    /// zero.
+    /// How long shards stay reserved for an absent member with a static name. Defaults to zero.
+    // See S5.
     pub grace_period: Duration,
     /// How long a member may take to drain a shard. The member is evicted if it still hasn't acked
-    /// one TTL after this timeout (S4). Defaults to 10 s.
+    /// one TTL after this timeout. Defaults to 10 s.
+    // See S4.
     pub drain_timeout: Duration,
     /// The membership TTL, from which the planner derives its own timeouts. Defaults to 10 s.
     pub ttl: Duration,
     /// Whether the keyspace is an item set, in which case the layout's shard count is ignored.
+    #[doc(hidden)]
     pub items: bool,
-    /// The members' stall limit, which determines how long a stall is penalized (N4).
+    /// The members' stall limit, which determines how long a stall is penalized.
+    // See N4.
     pub stall_limit: Option<Duration>,
     /// The store's limit on the size of a document. Items that don't fit are skipped (S10).
+    #[doc(hidden)]
     pub max_document_bytes: usize,
 }
 
@@ -145,7 +263,8 @@ pub enum PlannerEvent {
     Lost,
     /// This process completed a heartbeat or join, so the store is reachable.
     Beat {
-        /// The store identity (G4).
+        /// The store identity, which changes whenever the store may have lost data.
+        // See G4.
         memory: MemoryId,
     },
     /// A hint that the members or their reports may have changed.
@@ -212,7 +331,8 @@ pub enum PlannerAction {
     },
     /// Replace the document.
     Swap(PlannedSwap),
-    /// Evict a member, so that the store rejects its heartbeats (S4, G7).
+    /// Evict a member, so that the store rejects its heartbeats.
+    // See S4 and G7.
     Evict {
         /// The incarnation to evict.
         life: MemberLife,
@@ -238,7 +358,8 @@ pub struct PlannedSwap {
     pub token: FencingToken,
     /// The epoch of the document to replace.
     pub expected: Option<Epoch>,
-    /// The highest epoch we have seen (K1).
+    /// The highest epoch we have seen.
+    // See K1.
     pub floor: Option<Epoch>,
     /// The incarnations that the document assumes have ended.
     pub ended: Vec<MemberLife>,
@@ -259,11 +380,13 @@ pub struct Summary {
     /// Shards left without an owner.
     pub freed: usize,
     /// Whether items were added to or removed from an item set.
+    #[doc(hidden)]
     pub items_changed: bool,
 }
 
 impl Summary {
-    /// Returns whether the plan changes nothing, in which case it isn't written (S6).
+    /// Returns whether the plan changes nothing, in which case it isn't written.
+    // See S6.
     pub const fn is_empty(&self) -> bool {
         self.granted == 0 && self.revoked == 0 && self.freed == 0 && !self.items_changed
     }
@@ -272,9 +395,11 @@ impl Summary {
 /// Why a member is evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EvictCause {
-    /// The member didn't ack a revocation in time (S4).
+    /// The member didn't ack a revocation in time.
+    // See S4.
     Overran,
-    /// The member appears in the document, but the store has no record of it (G7).
+    /// The member appears in the document, but the store has no record of it.
+    // See G7.
     Missing,
 }
 
@@ -285,16 +410,20 @@ pub enum ResignCause {
     /// A planner with a higher token has taken over.
     #[error("superseded by a planner with token {by}")]
     Superseded {
-        /// The other planner's token. Our next lease must have a higher one (K1).
+        /// The other planner's token. Our next lease must have a higher one.
+        // See K1.
         by: FencingToken,
     },
-    /// No planning round has completed for three TTLs, so another process should take over (S9).
+    /// No planning round has completed for three TTLs, so another process should take over.
+    // See S9.
     #[error("no planning round has completed for three TTLs")]
     Stuck,
-    /// The stored layout or routing differs from our settings (H11).
+    /// The stored layout or routing differs from our settings.
+    // See H11.
     #[error(transparent)]
     Mismatch(Mismatch),
-    /// The stored document can't be decoded, or the new one can't be encoded (S10).
+    /// The stored document can't be decoded, or the new one can't be encoded.
+    // See S10.
     #[error(transparent)]
     Document(BadDocument),
     /// The store keeps rejecting a request.
@@ -363,7 +492,8 @@ impl Planner {
 
     /// Reports that a store outage of at least one TTL ended at `at`, possibly before this planner
     /// was created. Other members were probably affected too, so the planner waits one TTL before
-    /// treating any membership as ended (G4).
+    /// treating any membership as ended.
+    // See G4.
     pub fn came_back(&mut self, at: Moment) {
         let recovery_ends_at = at + LeaseTiming::with_drift(self.config.ttl);
         self.recovery_ends_at = self.recovery_ends_at.max(recovery_ends_at);
@@ -371,6 +501,7 @@ impl Planner {
 
     /// Sets the items that the set should contain. The list is discarded when the term ends, since
     /// another planner may store a newer one (N2). Deliver [`PlannerEvent::Tick`] afterward.
+    #[doc(hidden)]
     pub fn set_items(&mut self, list: ItemList) {
         if let Some(term) = &mut self.term {
             term.set_items(list);
@@ -379,6 +510,7 @@ impl Planner {
 
     /// Sets the operator controls for the current term. `None` postpones planning until they are
     /// known (O2). Deliver [`PlannerEvent::Tick`] afterward.
+    #[doc(hidden)]
     pub fn set_directives(&mut self, directives: Option<Directives>) {
         if let Some(term) = &mut self.term {
             term.set_directives(directives);
@@ -396,6 +528,7 @@ impl Planner {
     }
 
     /// Returns how many of the listed items the latest plan had no room for.
+    #[doc(hidden)]
     pub fn skipped_items(&self) -> usize {
         self.term.as_deref().map_or(0, PlannerTerm::skipped_items)
     }

@@ -1,18 +1,134 @@
-//! One member's state machine for a vote-based election, which requires only a bus.
+//! Elects a leader by majority vote. Members only exchange messages, and need no store or disk.
+//!
+//! Each member runs one [`Vote`], and [`Vote::status`] reports its state:
+//!
+//! ```text
+//!              one TTL               no leader is heard
+//! Abstaining ----------> Following ----------------------> Campaigning
+//!                         ^     ^                            |     |
+//!                         |     +------- no quorum ----------+     | Won
+//!                         |                                        v
+//!                         +------------- Deposed ------------- Reigning <--+
+//!                                                                  |       |
+//!                                                                  +-------+
+//!                                                            Confirm, Confirmed
+//! ```
+//!
+//! A member that isn't one of the voters stays in `Observing`, and only learns who leads.
+//!
+//! # Driving the machine
+//!
+//! Besides [ticks](super#driving-a-machine), the driver has four jobs:
+//!
+//! 1. Deliver [`Event::Stand`] once if this member wants to lead. Otherwise, it only votes.
+//! 2. Send each [`Action::Broadcast`] and [`Action::Send`], and deliver incoming messages as
+//!    [`Event::Received`]. [`ElectionFingerprint`] converts messages to and from bytes.
+//! 3. **Answer [`Action::Won`] with [`Event::Confirm`], and repeat it** every
+//!    [`renew_every`](crate::trust::LeaseTiming::renew_every) until [`Action::Deposed`]. The machine
+//!    starts no heartbeats by itself, so a winner that isn't confirmed never leads.
+//! 4. Act as the leader only while the clock is before [`Vote::trusted_until`]. [`Vote::leader`] is
+//!    for finding the leader, and can be out of date.
+//!
+//! A member abstains for one TTL after it starts, so the first election takes at least that long.
+//!
+//! # Guarantees
+//!
+//! With [`Electorate::Fixed`], at most one member is within its trust window at any time, even if
+//! messages are lost, delayed, duplicated or reordered, and members pause or restart. This requires
+//! that all members have the same voters and timing, that no two running processes share a name, and
+//! that each start uses a new [`Config::instance`].
+//!
+//! Each leader has a higher term than the one before, so you can use the term as a fencing token.
+//! Across restarts, that requires the voters' wall clocks to be within one TTL of each other.
+//!
+//! # Example
+//!
+//! Three voters elect a leader in simulated time. The repository's `vote_machine` example adds
+//! message encoding and a network partition.
+//!
+//! ```
+//! use std::collections::VecDeque;
+//! use std::time::Duration;
+//!
+//! use coordinator_core::machine::vote::{
+//!     Action, ClockReading, Config, Electorate, Event, Message, Vote,
+//! };
+//! use coordinator_core::trust::LeaseTiming;
+//! use coordinator_core::{Instance, MemberId, Moment};
+//! use rand::{SeedableRng, rngs::StdRng};
+//!
+//! let trust = LeaseTiming::new(Duration::from_secs(3))?;
+//! let names = ["a", "b", "c"].map(MemberId::new);
+//! let instances = [1, 2, 3].map(Instance::from_random);
+//! let clocks = |millis| {
+//!     let now = Moment::since_origin(Duration::from_millis(millis));
+//!     ClockReading { now, steady: now, wall_millis: millis }
+//! };
+//! let mut voters = [0, 1, 2].map(|me| {
+//!     let config = Config {
+//!         me: names[me].clone(),
+//!         instance: instances[me],
+//!         electorate: Electorate::Fixed(names.clone().into()),
+//!         trust,
+//!         round_trip: Duration::from_millis(10),
+//!     };
+//!     Vote::new(config, clocks(0), StdRng::seed_from_u64(me as u64))
+//! });
+//!
+//! let mut events = VecDeque::from([0, 1, 2].map(|me| (me, Event::Stand { floor: None })));
+//! let mut confirm_at = [None; 3];
+//! for millis in (0..=30_000).step_by(10) {
+//!     let at = clocks(millis);
+//!     for me in 0..3 {
+//!         events.push_back((me, Event::Tick));
+//!         if confirm_at[me].is_some_and(|due| at.now >= due) {
+//!             events.push_back((me, Event::Confirm { request: millis }));
+//!             confirm_at[me] = Some(at.now + trust.renew_every());
+//!         }
+//!     }
+//!     while let Some((me, event)) = events.pop_front() {
+//!         let (from, instance) = (&names[me], instances[me]);
+//!         let received = |body| Event::Received(Message { from: from.clone(), instance, body });
+//!         for action in voters[me].step(at, event) {
+//!             match action {
+//!                 Action::Broadcast(body) => {
+//!                     events.extend((0..3).map(|to| (to, received(body.clone()))));
+//!                 }
+//!                 Action::Send { instance, body, .. } => {
+//!                     let to = instances.iter().position(|it| *it == instance);
+//!                     events.extend(to.map(|to| (to, received(body))));
+//!                 }
+//!                 Action::Won { .. } => confirm_at[me] = Some(at.now),
+//!                 Action::Deposed { .. } => confirm_at[me] = None,
+//!                 Action::Confirmed { .. } | Action::Refused { .. } | Action::Changed => {}
+//!             }
+//!         }
+//!     }
+//! }
+//!
+//! let now = clocks(30_000).now;
+//! let leaders = voters.iter().filter(|it| it.trusted_until().is_some_and(|until| now < until));
+//! assert_eq!(leaders.count(), 1);
+//! # Ok::<(), coordinator_core::BadTtl>(())
+//! ```
+//!
+//! # How it works
 //!
 //! The protocol adapts Raft's leader election (Ongaro and Ousterhout, 2014, with the pre-vote from
 //! section 9.6 of Ongaro's thesis) to members without persistent storage.
 //!
 //! Safety comes from *promises* rather than votes. By acking a heartbeat, a voter promises to
-//! follow only that leader for a window `E` on its own clock (V1). Once a quorum has acked, the
-//! leader may act for a shorter window `T`, measured from when it sent the heartbeat (V2), as with
+//! follow only that leader for one TTL on its own clock. Once a quorum has acked, the leader may act
+//! for a shorter [trust window](crate::trust), measured from when it sent the heartbeat, as with
 //! leases (Gray and Cheriton, 1989). Any two quorums share a voter, so two leaders' windows never
 //! overlap. A restarted voter may have forgotten a promise, so it abstains until any such promise
-//! has expired (V4).
+//! has expired.
 //!
-//! This machine only decides who may lead. A [`LeaseMachine`](super::lease::LeaseMachine) runs on
-//! top of it to manage the work, using [`Event::Confirm`] to acquire and renew, and
-//! [`Event::Resign`] to release.
+//! This machine only decides who may lead. To also manage the leader's work, run a
+//! [`LeaseMachine`](super::lease::LeaseMachine) on top of it, using [`Event::Confirm`] to acquire and
+//! renew, and [`Event::Resign`] to release.
+
+// See V1, V2 and V4. The rules and the private comments call the TTL `E`, and the trust window `T`.
 
 mod campaign;
 mod leader;
@@ -129,7 +245,7 @@ pub struct Vote<R = StdRng> {
 }
 
 impl<R: Rng> Vote<R> {
-    /// Creates the state for a member that has just started. It abstains from voting for `E`.
+    /// Creates the state for a member that has just started. It abstains from voting for one TTL.
     /// `random` is used to stagger campaigns.
     pub fn new(config: Config, at: ClockReading, random: R) -> Self {
         let window = config.trust.ttl();
@@ -228,7 +344,8 @@ impl<R: Rng> Vote<R> {
         self.status(at)
     }
 
-    /// Returns the end of our trust window, if a quorum has confirmed our leadership.
+    /// Returns the end of our trust window, if a quorum has confirmed our leadership. Compare it with
+    /// the clock before every use, because the window may have ended since the last step.
     pub fn trusted_until(&self) -> Option<Moment> {
         match &self.role {
             Role::Leading(state) => state.trusted_until,

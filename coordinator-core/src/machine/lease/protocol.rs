@@ -15,14 +15,15 @@ use crate::trust::LeaseTiming;
 pub struct Config {
     /// The claim, which is reused for the whole campaign so that retries are idempotent.
     pub claim: Claim,
-    /// The lease's TTL and trust window.
+    /// The lease's TTL and trust window. The claim must have the same TTL.
     pub trust: LeaseTiming,
     /// Whether to wait if the lease is already held.
     pub patience: Patience,
     /// Whether the backend wakes waiters. If not, the machine retries when the lease is due to
     /// expire.
     pub wakes: bool,
-    /// How long the work can go without reporting progress before renewals are suspended (W3).
+    /// How long the work can go without reporting progress before renewals are suspended.
+    // See W3.
     pub stall_limit: Option<Duration>,
 }
 
@@ -96,7 +97,8 @@ pub enum Event {
         next: Option<MemberId>,
     },
     /// The application has already observed the loss of the lease, so the term must never be
-    /// revived (T2).
+    /// revived.
+    // See T2.
     TrustEnded {
         /// The cause reported to the application.
         cause: LostCause,
@@ -112,13 +114,13 @@ pub enum Action {
     Acquire {
         /// The request id.
         request: u64,
-        /// The highest fencing token seen so far.
+        /// The highest fencing token seen so far. Send it as [`Claim::floor`].
         floor: Option<FencingToken>,
         /// When to time out and respond with `Failed`.
         deadline: Moment,
     },
     /// Wait for a hint and respond with `Turn`. If the driver is already waiting, it keeps its
-    /// place in the queue.
+    /// place in the queue. A driver without hints can ignore this action.
     WaitTurn,
     /// Send a renewal and respond with `Renewed`, `Gone` or `Failed`. Before [`Action::Elected`],
     /// the renewal must use [`Claim::untrusted`].

@@ -40,7 +40,8 @@ impl Directives {
         }
     }
 
-    /// Returns directives that only allow failover, for when the real ones are unknown (O2).
+    /// Returns directives that only allow failover, for when the real ones are unknown.
+    // See O2.
     pub fn frozen() -> Self {
         Self { frozen: true, ..Self::default() }
     }
@@ -55,7 +56,8 @@ impl Directives {
         self.pins.get(work).is_some_and(|pin| pin.matches(member))
     }
 
-    /// Returns whether a checkpoint reset has fenced off this grant (O4).
+    /// Returns whether a checkpoint reset has fenced off this grant.
+    // See O4.
     pub fn restarts(&self, slot: ShardId, token: Epoch) -> bool {
         self.fences.get(&slot).is_some_and(|fence| token < *fence)
     }

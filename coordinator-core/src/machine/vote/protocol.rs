@@ -13,15 +13,14 @@ use crate::trust::LeaseTiming;
 pub struct Config {
     /// This member's name.
     pub me: MemberId,
-    /// This process instance. Promises don't survive a restart.
+    /// This process instance. Use a new, random one after every restart.
     pub instance: Instance,
     /// The voters.
     pub electorate: Electorate,
-    /// The lease timing. Its TTL is the promise window `E`, and its trust window is `T`. This must
-    /// be the same on all members.
+    /// The lease timing. A voter's promise lasts for its TTL. This must be the same on all members.
     pub trust: LeaseTiming,
-    /// The typical round-trip time. When the leader fails, campaigns are staggered over
-    /// `max(E, 4·N·round_trip)`.
+    /// The typical round-trip time. When the leader fails, campaigns are staggered over one TTL,
+    /// or longer if the voters need more time to exchange their messages.
     pub round_trip: Duration,
 }
 
@@ -52,7 +51,8 @@ pub struct ClockReading {
     /// A clock that never jumps ahead, used to time promises. Without it, a clock jump could let a
     /// voter support a different candidate while the leader still relies on that voter's ack.
     pub steady: Moment,
-    /// The Unix time in milliseconds, which is the lower bound for new terms (V5).
+    /// The Unix time in milliseconds, which is the lower bound for new terms.
+    // See V5.
     pub wall_millis: u64,
 }
 
@@ -67,19 +67,21 @@ pub enum Event {
     Seen(BTreeSet<MemberId>),
     /// This member wants to lead.
     Stand {
-        /// The highest fencing token that this member has seen (K1).
+        /// The highest fencing token that this member has seen.
+        // See K1.
         floor: Option<FencingToken>,
     },
     /// This member no longer wants to lead.
     StandDown,
     /// Ask a quorum to confirm our leadership by acking a new heartbeat. Results in
-    /// [`Action::Confirmed`] or [`Action::Refused`] within `E`.
+    /// [`Action::Confirmed`] or [`Action::Refused`] within one TTL.
     Confirm {
-        /// The request id.
+        /// An id that no pending request has.
         request: u64,
     },
     /// Resign from this term. The work must have stopped, and the member must no longer rely on the
-    /// lease (V7).
+    /// lease.
+    // See V7.
     Resign {
         /// The term.
         term: u64,
@@ -102,13 +104,14 @@ pub enum Action {
         /// The message.
         body: Body,
     },
-    /// A quorum voted for this member, which can start leading as soon as a quorum acks a
-    /// heartbeat.
+    /// A quorum voted for this member, which doesn't lead yet. Respond with [`Event::Confirm`], and
+    /// repeat that every [`LeaseTiming::renew_every`] until [`Action::Deposed`].
     Won {
         /// The term, which is also the fencing token.
         term: u64,
     },
-    /// A quorum acked a heartbeat that was sent after the request.
+    /// A quorum acked a heartbeat that was sent after the request. The member may lead until
+    /// [`Vote::trusted_until`](super::Vote::trusted_until).
     Confirmed {
         /// The request id.
         request: u64,
@@ -120,7 +123,8 @@ pub enum Action {
         /// The request id.
         request: u64,
     },
-    /// Our term has ended permanently. This is emitted even if the term was never confirmed (V3).
+    /// Our term has ended permanently. This is emitted even if the term was never confirmed.
+    // See V3.
     Deposed {
         /// The term.
         term: u64,
@@ -162,7 +166,8 @@ pub enum Body {
         /// The term.
         term: u64,
         /// The leader that resigned in favor of the sender. Promises made to that leader no longer
-        /// apply (V7).
+        /// apply.
+        // See V7.
         release: Option<LeaderId>,
     },
     /// The response to [`Body::VoteRequest`].
@@ -193,12 +198,14 @@ pub enum Body {
         term: u64,
         /// The heartbeat's sequence number.
         seq: u64,
-        /// Whether the sender promises to follow the leader (V1).
+        /// Whether the sender promises to follow the leader.
+        // See V1.
         acked: bool,
         /// The highest term the sender has seen.
         highest: u64,
     },
-    /// Announces that the sender has resigned, releasing voters from their promises (V7).
+    /// Announces that the sender has resigned, releasing voters from their promises.
+    // See V7.
     Resigned {
         /// The term.
         term: u64,
@@ -247,8 +254,8 @@ pub struct Leader {
 pub enum VoterStatus {
     /// The member isn't a voter.
     Observing,
-    /// The member has just started and may have forgotten a promise, so it can't vote or lead yet
-    /// (V4).
+    /// The member has just started and may have forgotten a promise, so it can't vote or lead yet.
+    // See V4.
     Abstaining {
         /// The time until it can vote.
         left: Duration,

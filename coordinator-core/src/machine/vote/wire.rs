@@ -30,7 +30,8 @@ const HEARTBEAT: u8 = 5;
 const HEARTBEAT_REPLY: u8 = 6;
 const RESIGNED: u8 = 7;
 
-/// Why a message was rejected (V9).
+/// Why a message was rejected.
+// See V9.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BadMessage {
