@@ -7,7 +7,6 @@
 mod batches;
 mod checkpoint;
 mod consumer;
-mod deferred_save;
 mod document_cache;
 pub(crate) mod failing;
 mod guard;

@@ -1,5 +1,7 @@
 //! Loads and saves fenced shard checkpoints.
 
+pub(super) mod deferred;
+
 use std::fmt::Display;
 use std::future::{Future, pending};
 use std::str::FromStr;
@@ -17,7 +19,7 @@ use tokio::sync::SemaphorePermit;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, warn};
 
-use super::{OwnedShard, deferred_save};
+use super::OwnedShard;
 use crate::errors::SaveError;
 use crate::runtime::backend_call::CALL_TIMEOUT;
 use crate::runtime::context::EarlyStop;
@@ -81,7 +83,7 @@ impl OwnedShard {
 }
 
 /// Saves `position`, unless a save with a higher number has landed.
-pub(super) async fn save_numbered(
+async fn save_numbered(
     lease: Arc<ShardLease>,
     number: u64,
     position: Position,
@@ -97,7 +99,7 @@ fn spawn_claim(lease: Arc<ShardLease>) -> Handle<Result<Option<Position>, SaveEr
         if lease.claimed.load(Ordering::Acquire) { Purpose::Progress } else { Purpose::Startup };
     let tasks = lease.served.context.tasks.clone();
     tasks.spawn(async move {
-        deferred_save::flush(&lease).await?;
+        deferred::flush(&lease).await?;
         claim(&lease, purpose).await
     })
 }

@@ -4,6 +4,7 @@
 mod checkpoint_reads;
 mod config;
 mod consumed_topic;
+mod deferred_save;
 mod driver;
 mod losses;
 mod served;
@@ -17,6 +18,7 @@ pub use config::{DEFAULT_SHARDS, OnError, ShardConfig};
 pub(crate) use consumed_topic::ConsumedTopic;
 #[doc(inline)]
 pub use coordinator_core::machine::planner::Handoff;
+pub(crate) use deferred_save::{DeferredSave, Unsaved};
 pub(crate) use losses::LossMark;
 pub(crate) use served::{ShardHandler, Stop};
 pub(crate) use service::{Keyspaces, Service};

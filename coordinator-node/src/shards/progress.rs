@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::deferred_save;
+use super::checkpoint::deferred;
 use super::failing::PositionDigest;
 use super::keyspace::ShardLease;
 use crate::runtime::backend_call::call_within;
@@ -53,7 +53,7 @@ impl Progress {
 
 /// Reads only the position, because a new grant raises the fence without any progress.
 async fn read(lease: &Arc<ShardLease>) -> Option<PositionDigest> {
-    deferred_save::flush(lease).await.ok()?;
+    deferred::flush(lease).await.ok()?;
     let context = &lease.served.context;
     let store = context.backend.checkpoints.as_deref()?;
     let keyspace = &lease.checkpoint_keyspace;

@@ -48,6 +48,7 @@ async fn two_members(store: &MemoryStore) -> (Node, Node, Received) {
     (a, b, received)
 }
 
+/// U32.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_never_owned_the_shard_reports_the_loss() {
     let store = MemoryStore::new();
@@ -66,6 +67,7 @@ async fn a_member_that_never_owned_the_shard_reports_the_loss() {
     assert_eq!(received.take().await, ["a 3"]);
 }
 
+/// U32.
 #[tokio::test(start_paused = true)]
 async fn a_reset_after_a_loss_gives_no_gap_on_either_member() {
     let store = MemoryStore::new();

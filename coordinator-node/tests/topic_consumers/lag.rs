@@ -47,6 +47,7 @@ async fn a_hung_handler_is_shown_and_logged_each_minute_and_a_quiet_topic_is_not
     assert_eq!(logs.count(&warning), 3);
 }
 
+/// U31.
 #[tokio::test(start_paused = true)]
 async fn a_backlog_counts_from_publication_whatever_the_stores_date() {
     let recorder = DebuggingRecorder::new();
@@ -65,6 +66,7 @@ async fn a_backlog_counts_from_publication_whatever_the_stores_date() {
     assert_lag(&recorder.snapshotter(), 530.0);
 }
 
+/// U31.
 #[tokio::test(start_paused = true)]
 async fn the_lag_rises_through_restarts_and_ends_with_ownership() {
     let recorder = DebuggingRecorder::new();

@@ -65,6 +65,7 @@ async fn the_end_of_the_interval_saves_while_the_handler_is_busy_or_the_loop_wai
     assert_eq!(stored(&store).await, second);
 }
 
+/// U33.
 #[tokio::test(start_paused = true)]
 async fn the_next_loop_starts_with_the_unfinished_message() {
     let store = MemoryStore::new();
@@ -113,6 +114,7 @@ async fn a_graceful_handoff_repeats_no_handled_message() {
     }
 }
 
+/// U33.
 #[tokio::test(start_paused = true)]
 async fn giving_up_the_shard_waits_for_the_save() {
     let store = MemoryStore::new();

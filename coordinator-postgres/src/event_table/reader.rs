@@ -164,7 +164,7 @@ impl ShardReader {
         LagProbe { poller: self.poller.clone(), checkpoint: self.checkpoint.clone() }
     }
 
-    /// Makes the batch that the work has failed on come again smaller, if it had claimed one (C9).
+    /// Makes the batch that the work has failed on come again smaller, if it had claimed one.
     /// Returns the batch's row if there was only one.
     pub fn work_failed(&self) -> Option<FailedRow> {
         let claim = self.consumer.claim.lock().take()?;

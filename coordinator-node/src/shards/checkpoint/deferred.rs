@@ -1,47 +1,18 @@
 //! Saves a topic consumer's position at most once per interval (U33).
-//!
-//! The position belongs to the grant instead of the consumer. The next loop can then save it first,
-//! even if Python or Node hasn't dropped the previous consumer yet.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::Mutex;
 use coordinator_core::{Moment, Position, with_causes};
-use tokio::sync::Notify;
 use tracing::warn;
 
-use super::checkpoint::save_numbered;
-use super::keyspace::ShardLease;
+use super::save_numbered;
 use crate::errors::SaveError;
-
-/// The position of the last handled message, until it is saved.
-#[derive(Default)]
-pub(crate) struct DeferredSave {
-    state: Mutex<State>,
-    /// Held during a save, so that the timer and the loop don't both make it.
-    turn: tokio::sync::Mutex<()>,
-    hurried: Notify,
-}
-
-#[derive(Default)]
-struct State {
-    unsaved: Option<Unsaved>,
-    has_timer: bool,
-}
-
-#[derive(Clone)]
-struct Unsaved {
-    position: Position,
-    /// Assigned when the message was handled, so that this never overwrites a later save.
-    number: u64,
-    due: Moment,
-    interval: Duration,
-}
+use crate::shards::keyspace::{DeferredSave, ShardLease, Unsaved};
 
 impl DeferredSave {
     /// Replaces the unsaved position. It is saved `interval` after the first one that it replaces.
-    pub(super) fn defer(
+    pub(in crate::shards) fn defer(
         self: &Arc<Self>,
         lease: &Arc<ShardLease>,
         position: Position,
@@ -60,19 +31,22 @@ impl DeferredSave {
     }
 
     /// Saves the position in the background, without waiting for the interval to end.
-    pub(super) fn hurry(&self) {
+    pub(in crate::shards) fn hurry(&self) {
         if self.state.lock().has_timer {
             self.hurried.notify_one();
         }
     }
 
     /// Saves the position now, if there is one. Cancel safe.
-    pub(super) async fn flush(&self, lease: &Arc<ShardLease>) -> Result<(), SaveError> {
+    pub(in crate::shards) async fn flush(&self, lease: &Arc<ShardLease>) -> Result<(), SaveError> {
         self.save_if(lease, |_| true).await
     }
 
     /// Saves the position if its interval has ended. Cancel safe.
-    pub(super) async fn flush_if_due(&self, lease: &Arc<ShardLease>) -> Result<(), SaveError> {
+    pub(in crate::shards) async fn flush_if_due(
+        &self,
+        lease: &Arc<ShardLease>,
+    ) -> Result<(), SaveError> {
         self.save_if(lease, |unsaved| unsaved.due <= lease.served.context.now()).await
     }
 
@@ -131,7 +105,7 @@ impl DeferredSave {
 
 /// Saves the position that the grant's topic consumer has deferred, if any. Call this before reading
 /// the checkpoint.
-pub(super) async fn flush(lease: &Arc<ShardLease>) -> Result<(), SaveError> {
+pub(in crate::shards) async fn flush(lease: &Arc<ShardLease>) -> Result<(), SaveError> {
     match lease.consumed_topic() {
         // Box the future, so that it doesn't inflate the tasks of other work.
         Some(consumed) => Box::pin(consumed.deferred.flush(lease)).await,
