@@ -1,3 +1,5 @@
+import { scheduler } from 'node:timers/promises'
+
 import { checkWork } from './arguments.js'
 import { type PostgresClient, type QueryFunction, relay } from './fence.js'
 import type { Lease } from './lease.js'
@@ -70,6 +72,9 @@ async function interruptBranches(client: PostgresClient | QueryFunction): Promis
   try {
     if ((await run('savepoint coordinator_failed')) !== 'done') return
     if ((await run("select cast('the handler of a batch failed' as integer)")) === 'timeout') return
+    // A driver that pipelines can deliver a branch's result together with that error. Let the
+    // branch send its next statement while the transaction is still aborted.
+    await scheduler.yield()
     // In an aborted transaction, a commit would roll back without an error.
     await run('rollback to savepoint coordinator_failed')
   } finally {

@@ -1,5 +1,6 @@
 // Consuming a table with `shard.batches`.
 import assert from 'node:assert/strict'
+import { setImmediate } from 'node:timers/promises'
 
 import { test, until } from './support/harness.mjs'
 import { POSTGRES, postgresClient, usePostgres } from './support/stores.mjs'
@@ -70,6 +71,42 @@ for (const [name, client] of [
     }),
   )
 }
+
+test("a failed handler's other branches don't outlive its rollback in a pipeline", POSTGRES, t =>
+  consume(t, async ({ shard, db, table }) => {
+    const batch = await next(shard.batches(table))
+    // Like Postgres.js, this sends statements together, and receives their results together.
+    let pipeline = []
+    let flushed = Promise.resolve()
+    const flush = async () => {
+      const sent = pipeline
+      pipeline = []
+      for (const it of sent) await (it.result = db.query(it.sql)).catch(() => {})
+      for (const it of sent) it.resolve(it.result)
+    }
+    const query = sql =>
+      new Promise(resolve => {
+        if (pipeline.push({ sql, resolve }) > 1) return
+        flushed = flushed.then(() => setImmediate()).then(flush)
+      })
+    const slowToReact = async () => {
+      await query('select')
+      await query('select')
+      for (let layer = 0; layer < 50; layer++) await Promise.resolve()
+      await query('select')
+      for (let layer = 0; layer < 50; layer++) await Promise.resolve()
+      await query(`delete from ${table}`)
+    }
+    let branch
+    await query('begin')
+    const handler = () =>
+      Promise.all([(branch = slowToReact()), Promise.reject(new Error('a bug'))])
+    await assert.rejects(batch.claimIn(query, handler), /a bug/)
+    await query('rollback')
+    await Promise.allSettled([branch])
+    assert.equal((await db.query(`select from ${table}`)).rowCount, 3)
+  }),
+)
 
 for (const [name, failure] of [
   ['is closed', () => Promise.reject(new Error('closed'))],
