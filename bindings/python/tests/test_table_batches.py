@@ -217,6 +217,30 @@ async def test_a_commit_after_a_failed_asyncio_handler_is_an_error(node, events)
     await run_async(node, work)
 
 
+async def test_an_asyncio_handler_that_rolls_back_leaves_no_transaction(node, events):
+    table = events()
+
+    async def work(shard):
+        batch = await anext(batches := shard.batches(table))
+        engine = create_async_engine(sqlalchemy_url("asyncpg"), poolclass=sqlalchemy.NullPool)
+        async with (
+            AsyncSession(engine) as session,
+            engine.connect() as connection,
+            await psycopg.AsyncConnection.connect(setting("POSTGRES_URL")) as other,
+        ):
+            for db in (session, connection, other):
+                with pytest.raises(KeyError):
+                    async with batch.claim_in(db):
+                        await db.rollback()
+                        raise KeyError
+            status = other.info.transaction_status.name
+            left = (session.in_transaction(), connection.in_transaction(), status)
+        await batches.aclose()
+        return left
+
+    assert await run_async(node, work) == (False, False, "IDLE")
+
+
 @pytest.mark.parametrize("state", ["closed", "unresponsive"])
 async def test_an_asyncio_handlers_error_is_kept_on_a_dead_connection(node, events, state):
     table = events()

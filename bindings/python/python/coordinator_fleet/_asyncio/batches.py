@@ -50,6 +50,8 @@ async def _interrupt_branches(connection: object) -> None:
     """
     from .._core import drivers
 
+    if drivers.is_idle_async(connection):
+        return  # the handler has rolled back, and a savepoint would begin another transaction
     if driver := drivers.find_async(connection):
         # Not `wait_for`, because psycopg keeps waiting for the server after a cancellation.
         task = asyncio.create_task(_abort_briefly(driver))

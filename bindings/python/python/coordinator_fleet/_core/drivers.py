@@ -71,6 +71,20 @@ def find_async(connection: Any) -> Driver | None:
     return None
 
 
+def is_idle_async(connection: Any) -> bool:
+    """Whether an asyncio connection that can begin transactions implicitly has none open."""
+    if _is(connection, "psycopg", "AsyncConnection"):
+        return bool(connection.info.transaction_status.name == "IDLE")
+    sqlalchemy = "sqlalchemy.ext.asyncio"
+    if _is(connection, sqlalchemy, "async_scoped_session"):
+        connection = connection()
+    if _is(connection, sqlalchemy, "AsyncConnection") or _is(
+        connection, sqlalchemy, "AsyncSession"
+    ):
+        return not connection.in_transaction()
+    return False
+
+
 def describe_error(error: BaseException) -> Fields:
     """Find the server's error code and detail, which frameworks wrap in their own exceptions."""
     code = detail = None
