@@ -14,11 +14,13 @@ import os
 import subprocess
 import sys
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
+
+T = TypeVar("T")
 
 TTL = 2
 WORKERS = Path(__file__).parent / "workers"
@@ -122,6 +124,18 @@ class Worker:
 
 
 @contextmanager
+def spawn(contender: Contender, *arguments: str) -> Iterator[Worker]:
+    """Starts a worker, and kills it at the end of the block."""
+    command = [*contender.command, *arguments]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
+        try:
+            yield Worker(contender.name, process)
+        finally:
+            process.kill()
+
+
+@contextmanager
 def start(contender: Contender, store: str, count: int) -> Iterator[list[Worker]]:
     """Starts and warms up workers that share a new lock."""
     url = os.environ[f"COORDINATOR_TEST_{store.upper()}_URL"]
@@ -129,16 +143,23 @@ def start(contender: Contender, store: str, count: int) -> Iterator[list[Worker]
         url += "?trust_empty_store=true"
     group = uuid.uuid4().hex
     with ExitStack() as stack:
-        workers = []
-        for index in range(count):
-            command = [*contender.command, url, group, f"worker-{index}", str(TTL)]
-            process = subprocess.Popen(
-                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-            )
-            stack.enter_context(process)
-            stack.callback(process.kill)
-            workers.append(Worker(contender.name, process))
+        workers = [
+            stack.enter_context(spawn(contender, url, group, f"worker-{index}", str(TTL)))
+            for index in range(count)
+        ]
         for worker in workers:
             worker.receive()
             worker.ask("cycle 0")
         yield workers
+
+
+def alternate(
+    contenders: list[Contender], rounds: int, measure: Callable[[Contender, int], T]
+) -> dict[Contender, list[T]]:
+    """Measures every contender in each round, rotating which one goes first."""
+    samples: dict[Contender, list[T]] = {it: [] for it in contenders}
+    for index in range(rounds):
+        first = index % len(contenders)
+        for contender in contenders[first:] + contenders[:first]:
+            samples[contender].append(measure(contender, index))
+    return samples

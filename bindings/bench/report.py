@@ -22,5 +22,11 @@ def table(title: str, unit: str, samples: dict[Contender, list[float]]) -> None:
         print(f"| {' | '.join(cells)} |", flush=True)
 
 
+def tables(samples: dict[Contender, list[tuple[float, float]]], *headings: tuple[str, str]) -> None:
+    """Prints a table for each figure of a round. A heading is a title and a unit."""
+    for index, (title, unit) in enumerate(headings):
+        table(title, unit, {it: [pair[index] for pair in pairs] for it, pairs in samples.items()})
+
+
 def number(value: float) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:#.3g}"

@@ -1,6 +1,6 @@
-"""Compares the Python and Node packages with the Rust library and with other locks.
+"""Compares the Python and Node packages with the Rust library and with other libraries.
 
-The contenders alternate within each round. The peers use their default retry delays.
+The contenders alternate within each round. The other locks use their default retry delays.
 """
 
 import argparse
@@ -8,14 +8,13 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import cache, partial
-from typing import TypeVar
 
-from contenders import AFTER_ASYNCIO, OURS, PEERS, TTL, Contender, Worker, start
+from contenders import AFTER_ASYNCIO, OURS, PEERS, TTL, Contender, Worker, alternate, start
 from measurements import contention, failover, lock_cost
-from report import table
+from messages import message_rates, quiet_messages
+from report import table, tables
+from table_consumers import quiet_table, table_backlog
 from topic_consumers import topic_backlog
-
-T = TypeVar("T")
 
 
 def uncontended(store: str, rounds: int) -> None:
@@ -30,9 +29,8 @@ def uncontended(store: str, rounds: int) -> None:
 def handoffs(rounds: int) -> None:
     with start_all("Redis", 4) as workers:
         samples = alternate(list(workers), rounds, lambda it, _: contention(workers[it], 1))
-    for index, title in enumerate(["Handoffs", "Acquisitions"]):
-        rates = {it: [pair[index] for pair in pairs] for it, pairs in samples.items()}
-        table(f"{title} among four processes on Redis", "per second", rates)
+    among = "among four processes on Redis"
+    tables(samples, (f"Handoffs {among}", "per second"), (f"Acquisitions {among}", "per second"))
 
 
 def clean_failover(rounds: int) -> None:
@@ -80,18 +78,6 @@ def start_all(store: str, count: int) -> Iterator[dict[Contender, list[Worker]]]
         yield {it: stack.enter_context(start(it, store, count)) for it in contenders}
 
 
-def alternate(
-    contenders: list[Contender], rounds: int, measure: Callable[[Contender, int], T]
-) -> dict[Contender, list[T]]:
-    """Measures every contender in each round, rotating which one goes first."""
-    samples: dict[Contender, list[T]] = {it: [] for it in contenders}
-    for index in range(rounds):
-        first = index % len(contenders)
-        for contender in contenders[first:] + contenders[:first]:
-            samples[contender].append(measure(contender, index))
-    return samples
-
-
 # Each group's benchmark and number of rounds.
 GROUPS: dict[str, tuple[Callable[[int], None], int]] = {
     "postgres": (partial(uncontended, "Postgres"), 41),
@@ -101,6 +87,10 @@ GROUPS: dict[str, tuple[Callable[[int], None], int]] = {
     "kill": (crash_failover, 5),
     "consume": (topic_backlog, 5),
     "import": (imports, 11),
+    "messages": (message_rates, 3),
+    "quiet-messages": (quiet_messages, 1),
+    "table": (table_backlog, 3),
+    "quiet-table": (quiet_table, 1),
 }
 
 

@@ -82,8 +82,8 @@ Usage: cargo xtask <command> [arguments]
                            --debug           Measure an unoptimized build
                            --jobs N          Run this many scenarios at the same time (default: 6)
   bench bindings [GROUP..]
-                         Compare the Python and Node packages with the Rust library, redis-py, Tooz
-                         and redlock. Takes the same options, and --debug for unoptimized builds
+                         Compare the Python and Node packages with the Rust library and with other
+                         libraries. Takes the same options, and --debug for unoptimized builds
   bench rebuild [REVISION]
                          Time a release rebuild of the README's program after a one-word edit, and
                          compare it with another revision of Coordinator
