@@ -124,16 +124,19 @@ impl ShardReader {
         Ok(())
     }
 
-    /// Looks up the table and its key. Like [`Self::next`], this waits in a task.
+    /// Ends the shard's abandoned batches, and then looks up the table and its key. Call this before
+    /// [`Self::next`]. Both wait in a task.
     pub fn identify(self: &Arc<Self>) -> Precompiled<'_, Result<TableIdentity, BatchError>> {
         Precompiled::new(async move {
             let reader = self.clone();
             let task = AbortOnDropHandle::new(self.runtime.spawn(async move {
-                identity::identify(&reader.poller, &reader.consumer.config).await
+                // Such a batch holds back the bound if it has inserted into the table, and blocks
+                // every read of the table if a migration is waiting for it.
+                reader.end_abandoned_batches().await?;
+                let identity = identity::identify(&reader.poller, &reader.consumer.config).await;
+                identity.map_err(|error| reader.rejected(with_causes(&error)))
             }));
-            task.await
-                .map_err(|error| BatchError::interrupted(self.table(), error.to_string()))?
-                .map_err(|error| self.rejected(with_causes(&error)))
+            task.await.map_err(|error| BatchError::interrupted(self.table(), error.to_string()))?
         })
     }
 
@@ -194,12 +197,8 @@ impl ShardReader {
             self.warn_if_slow(&rolled_back);
         }
         let is_first = self.progress.lock().is_none();
-        if is_first {
-            // A batch that has inserted into the table holds back the bound.
-            self.end_abandoned_batches().await?;
-            if let Some(key) = config.key.as_deref().filter(|_| count.get() > 1) {
-                self.poller.check_key(key).await;
-            }
+        if let Some(key) = config.key.as_deref().filter(|_| is_first && count.get() > 1) {
+            self.poller.check_key(key).await;
         }
         let asked_at = Instant::now();
         let check = |state: &State| self.bound(state, asked_at, saved).transpose();

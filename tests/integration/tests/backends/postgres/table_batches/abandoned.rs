@@ -79,3 +79,30 @@ async fn a_stuck_statement_is_canceled_and_keeps_its_session() {
         tx.rollback().await.unwrap();
     }
 }
+
+/// C8: a migration that waits for the batch blocks every later read of the table.
+#[tokio::test]
+async fn a_batch_that_blocks_a_migration_is_ended() {
+    let Some(consumer) = Consumer::with_rows(1).await else {
+        return;
+    };
+    let batch = next(&mut consumer.batches()).await.unwrap();
+    let mut frozen = consumer.session("create table {schema}.applied (id bigint)").await;
+    let mut tx = frozen.transaction().await.unwrap();
+    let _claimed = batch.claim_in(&mut tx).await.unwrap();
+    let copy = consumer.store.sql("copy {schema}.applied from stdin");
+    let _unfinished = tx.copy_in::<_, &[u8]>(&copy).await.unwrap();
+
+    let migrator = consumer.session("").await;
+    let pid = pid(&migrator).await;
+    let take_over = async {
+        let waiting = format!("select from pg_locks where pid = {pid} and not granted");
+        until_rows(&consumer.store.client, &waiting, 1).await;
+        consume(&mut successor(&consumer), &mut consumer.session("").await).await
+    };
+    let migration = consumer.store.sql("alter table {schema}.events add note text");
+    let both = async { tokio::join!(migrator.batch_execute(&migration), take_over) };
+    let (migrated, ids) = timeout(LONG, both).await.expect("the frozen transaction ends");
+    migrated.unwrap();
+    assert_eq!(ids.unwrap(), [1]);
+}
