@@ -28,6 +28,9 @@ pub(super) fn check<'a>(
 
 async fn compare(lease: &Weak<ShardLease>, reader: &Arc<ShardReader>) -> Result<bool, BatchError> {
     let identity = reader.identify().await?;
+    if lease.upgrade().is_some_and(|lease| takes_whole_table(&lease, &identity)) {
+        return Ok(true);
+    }
     let table = Table {
         schema: identity.schema.clone(),
         name: identity.name.clone(),
@@ -49,6 +52,15 @@ async fn compare(lease: &Weak<ShardLease>, reader: &Arc<ShardReader>) -> Result<
         (Ok(Some(problem)), _) => Err(reader.rejected(problem)),
         (Err(error), _) => Err(reader.rejected(with_causes(&error))),
     }
+}
+
+/// Returns whether one of several shards takes every row, by using its own number as the hash. Its
+/// table then isn't the keyspace's, because each shard can have another.
+fn takes_whole_table(lease: &ShardLease, identity: &TableIdentity) -> bool {
+    let Some(Partitioning::Expression(sql)) = &identity.partitioning else {
+        return false;
+    };
+    lease.count.get() > 1 && sql.parse() == Ok(lease.shard.get())
 }
 
 fn is_other(reader: Arc<ShardReader>, identity: TableIdentity) -> IsOther {

@@ -149,6 +149,19 @@ async fn another_table_is_refused_until_every_shard_is_reset() {
 }
 
 #[tokio::test]
+async fn each_shard_can_take_a_whole_table_of_its_own() {
+    let Some(fleet) = Fleet::new().await else { return };
+    fleet.store.run(INSERT).await;
+    let all_to = |shard: u16| BatchConfig::new().expression(shard.to_string());
+    let process = fleet.start().await;
+    let refunds = fleet.batch(&process, 1, ("refunds", "id"), all_to(1)).await;
+    assert_eq!(refunds.unwrap(), [1, 2, 3, 4, 5]);
+    assert_eq!(fleet.batch(&process, 0, ("events", "id"), all_to(0)).await.unwrap(), [4]);
+    process.stop().await;
+    assert_fails(fleet.deploy("refunds", all_to(1)).await, "has positions in");
+}
+
+#[tokio::test]
 async fn forgetting_the_source_keeps_the_positions() {
     let Some(fleet) = Fleet::new().await else { return };
     let forgotten = fleet.operate(async |it| it.forget_source(fleet.keyspace()).await).await;
