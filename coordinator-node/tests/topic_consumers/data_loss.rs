@@ -1,11 +1,13 @@
 //! U32: the gap for a checkpoint that vanished with the messages.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
+use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{Backend, Incoming, Node, PinTarget, ShardConfig};
 
-use super::{ORDERS, durable, own, publish, remaining};
+use super::{ORDERS, durable, next, own, publish, remaining};
 use crate::support::pass;
 
 /// What the members have received, as "MEMBER ITEM".
@@ -134,4 +136,35 @@ async fn a_loss_that_the_membership_has_not_noticed_is_reported_until_a_position
     publish(&a, &["2"]).await;
     assert_eq!(remaining(&shard).await, ["gap: log-reset", "2"]);
     assert!(remaining(&shard).await.is_empty());
+}
+
+/// U32.
+#[tokio::test(start_paused = true)]
+async fn a_loss_since_the_last_heartbeat_is_reported_to_the_first_consumer() {
+    let store = MemoryStore::new();
+    let a = durable(&store, "a").await;
+    let (_shards, shard) = own(&a, 1).await;
+    publish(&a, &["lost"]).await;
+    store.forget_everything();
+    let mut consumer = shard.consume(&ORDERS).await.unwrap();
+    assert_eq!(next(&mut consumer).await.unwrap(), "gap: log-reset");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keyspace_reads_the_clock_once_and_only_on_a_durable_bus() {
+    let store = MemoryStore::new();
+    for (backend, expected) in [(store.connect("a"), 0), (store.connect_durable("b"), 1)] {
+        let reads = Arc::new(AtomicU32::new(0));
+        let counted = reads.clone();
+        let backend = intercept(backend, move |call| {
+            counted.fetch_add(matches!(call, Call::StoreTime(_)).into(), Ordering::Relaxed);
+            Action::Forward
+        });
+        let node = Node::builder("test").backend(backend).start().await.unwrap();
+        let owned = own(&node, 8).await;
+        pass(120.0).await;
+        assert_eq!(reads.load(Ordering::Relaxed), expected);
+        drop(owned);
+        node.shutdown().await.unwrap();
+    }
 }
