@@ -41,6 +41,9 @@
 //! 3. Stop the work at [`Action::Lose`]. Deliver [`Event::WorkStopped`] once the work has stopped,
 //!    for that or any other reason.
 //!
+//! To give up, deliver [`Event::Withdraw`] before `Elected`, or [`Event::Drain`] after it. Either
+//! way, keep driving the machine until [`Action::Finish`], so that it can release the lease.
+//!
 //! # Guarantees
 //!
 //! The holder may rely on the lease until `ttl − margin` after it *sent* its request, so its

@@ -51,17 +51,22 @@
 //! 2. Answer every request, from a store that meets the contracts of
 //!    [`AssignmentStore`](crate::AssignmentStore) and [`MembershipStore`](crate::MembershipStore).
 //! 3. Deliver [`PlannerEvent::Beat`] after each of this process's heartbeats. Without one in the last
-//!    TTL, the planner assumes an outage, and leaves expired members their shards.
+//!    TTL, the planner assumes an outage, and leaves expired members their shards. After three
+//!    TTLs, it resigns.
 //! 4. Deliver [`PlannerEvent::Changed`] when the members or their reports may have changed.
 //!
-//! Each member has three:
+//! Each member has four jobs of its own:
 //!
 //! 1. **List the keyspace in [`Profile::keyspaces`](crate::Profile::keyspaces).** The planner gives
 //!    other members no shards, so it plans nothing if nobody lists the keyspace.
-//! 2. Run a shard only while the newest document that it has read says that its incarnation owns it,
-//!    and only within the [trust window](crate::trust) of its last successful heartbeat.
-//! 3. Stop revoked shards, and say so with a [`KeyspaceReport`](crate::KeyspaceReport) in its
-//!    heartbeats. A member that doesn't is evicted.
+//! 2. Load the document whenever it may have changed, and [decode](Document::decode) it. Start a
+//!    shard when its slot is [`Owned`](crate::Slot::Owned) by the member's incarnation, and run it
+//!    only within the [trust window](crate::trust) of the last successful heartbeat.
+//! 3. Stop a shard once its slot is [`Revoking`](crate::Slot::Revoking), or is no longer the
+//!    member's. [`Document::shards_of`] still lists a revoked shard, so check the slot.
+//! 4. Send a [`KeyspaceReport`](crate::KeyspaceReport) in each heartbeat. Its `seen` epoch acks every
+//!    revocation so far, so **list the revoked shards that are still running in `draining`.** A
+//!    member that doesn't ack in time is evicted.
 //!
 //! # Guarantees
 //!
@@ -349,6 +354,10 @@ pub enum PlannerAction {
 }
 
 /// A new document, ready to be swapped in.
+///
+/// To send it, create a [`Swap`](crate::Swap) from `token` and `document`, and copy `expected`,
+/// `floor` and `ended` into it. Without `ended`, the store can't check that the previous owners
+/// have ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PlannedSwap {

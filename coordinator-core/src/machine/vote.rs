@@ -22,7 +22,9 @@
 //!
 //! 1. Deliver [`Event::Stand`] once if this member wants to lead. Otherwise, it only votes.
 //! 2. Send each [`Action::Broadcast`] and [`Action::Send`], and deliver incoming messages as
-//!    [`Event::Received`]. [`ElectionFingerprint`] converts messages to and from bytes.
+//!    [`Event::Received`]. [`ElectionFingerprint`] converts messages to and from bytes. **Drop a
+//!    message that is addressed to another instance.** The machine can't tell, and would count
+//!    another candidate's votes as its own.
 //! 3. **Answer [`Action::Won`] with [`Event::Confirm`], and repeat it** every
 //!    [`renew_every`](crate::trust::LeaseTiming::renew_every) until [`Action::Deposed`]. The machine
 //!    starts no heartbeats by itself, so a winner that isn't confirmed never leads.
@@ -30,13 +32,16 @@
 //!    for finding the leader, and can be out of date.
 //!
 //! A member abstains for one TTL after it starts, so the first election takes at least that long.
+//! A deposed member campaigns again by itself. To stop leading for good, stop the work, and deliver
+//! [`Event::StandDown`] and then [`Event::Resign`].
 //!
 //! # Guarantees
 //!
 //! With [`Electorate::Fixed`], at most one member is within its trust window at any time, even if
 //! messages are lost, delayed, duplicated or reordered, and members pause or restart. This requires
-//! that all members have the same voters and timing, that no two running processes share a name, and
-//! that each start uses a new [`Config::instance`].
+//! that all members have the same voters and timing, that no two running processes share a name,
+//! that each start uses a new [`Config::instance`], and that only its recipient receives an
+//! [`Action::Send`].
 //!
 //! Each leader has a higher term than the one before, so you can use the term as a fencing token.
 //! Across restarts, that requires the voters' wall clocks to be within one TTL of each other.

@@ -46,7 +46,8 @@ pub enum Event {
     Turn,
     /// The backend hints that our lease may have ended.
     Alarm,
-    /// The caller no longer wants the lease.
+    /// The caller no longer wants the lease. This only ends a campaign. After [`Action::Elected`],
+    /// it is ignored, so deliver [`Event::Drain`] or [`Event::WorkStopped`] instead.
     Withdraw,
     /// The claim was granted.
     Granted {
@@ -89,7 +90,8 @@ pub enum Event {
         /// When the work last made progress, on the same clock as `now`.
         at: Moment,
     },
-    /// The work should finish because of a shutdown, resignation or transfer.
+    /// The work should finish because of a shutdown, resignation or transfer. This is ignored
+    /// before [`Action::Elected`], so deliver [`Event::Withdraw`] instead.
     Drain {
         /// The drain timeout.
         within: Duration,

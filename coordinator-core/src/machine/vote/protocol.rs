@@ -71,7 +71,8 @@ pub enum Event {
         // See K1.
         floor: Option<FencingToken>,
     },
-    /// This member no longer wants to lead.
+    /// This member no longer wants to lead, and stops campaigning. A confirmed leader keeps its
+    /// term, so follow this with [`Event::Resign`].
     StandDown,
     /// Ask a quorum to confirm our leadership by acking a new heartbeat. Results in
     /// [`Action::Confirmed`] or [`Action::Refused`] within one TTL.
@@ -80,7 +81,7 @@ pub enum Event {
         request: u64,
     },
     /// Resign from this term. The work must have stopped, and the member must no longer rely on the
-    /// lease.
+    /// lease. The member can win again unless you also deliver [`Event::StandDown`].
     // See V7.
     Resign {
         /// The term.
@@ -93,13 +94,14 @@ pub enum Event {
 /// An action for the driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// Send to all members.
+    /// Send to all other members. The machine ignores its own messages if they are echoed.
     Broadcast(Body),
     /// Send to one member.
     Send {
         /// The recipient's name.
         to: MemberId,
-        /// The recipient's instance. Other instances drop the message.
+        /// The recipient's instance. The driver must not deliver the message to any other
+        /// instance, even one with the same name, or there can be two leaders.
         instance: Instance,
         /// The message.
         body: Body,
@@ -118,7 +120,8 @@ pub enum Action {
         /// The term.
         term: u64,
     },
-    /// We aren't the leader, or no quorum responded in time.
+    /// An [`Event::Confirm`] failed, because we aren't the leader or no quorum responded in time.
+    /// This needs no response. If the term ends, the machine emits [`Action::Deposed`].
     Refused {
         /// The request id.
         request: u64,

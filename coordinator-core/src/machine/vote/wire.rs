@@ -35,7 +35,8 @@ const RESIGNED: u8 = 7;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BadMessage {
-    /// The message is malformed or has an unsupported version.
+    /// The message is malformed or has an unsupported version. The inner error is only meant for
+    /// display.
     #[error("cannot decode election message: {0}")]
     Unreadable(#[from] WireError),
     /// The sender has a different election key, voter list or window, so its votes must not be
@@ -122,6 +123,7 @@ impl ElectionFingerprint {
     }
 
     /// Decodes a message and returns it with its recipient, which is `None` for a broadcast.
+    /// Drop the message if the recipient is another instance.
     ///
     /// # Errors
     /// Fails if the message is malformed or has a different fingerprint. Callers should count the
