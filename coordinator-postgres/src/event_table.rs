@@ -1,9 +1,10 @@
-//! Reads an application's table in ID order (C3 to C9).
+//! Reads an application's table in ID order (C3 to C11).
 
 mod abandoned;
 mod batch;
 mod config;
 mod error;
+mod hints;
 mod horizon;
 mod identity;
 mod key_check;
@@ -11,6 +12,7 @@ mod lag;
 mod poller;
 mod reader;
 mod retries;
+mod sleep;
 mod statement;
 
 use std::sync::{Arc, Weak};

@@ -4,6 +4,9 @@ use std::num::NonZeroU16;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::hints::Division;
+use super::sleep::MAX_SLEEP;
+
 const DEFAULT_LIMIT: u32 = 100;
 const LIMITS: RangeInclusive<u32> = 1..=100_000;
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,6 +31,7 @@ pub struct BatchConfig {
     pub(super) expression: Option<String>,
     pub(super) limit: u32,
     pub(super) idle_timeout: Duration,
+    pub(super) max_sleep: Duration,
 }
 
 impl BatchConfig {
@@ -38,6 +42,7 @@ impl BatchConfig {
             expression: None,
             limit: DEFAULT_LIMIT,
             idle_timeout: DEFAULT_IDLE_TIMEOUT,
+            max_sleep: MAX_SLEEP,
         }
     }
 
@@ -52,7 +57,7 @@ impl BatchConfig {
     /// key. A null result belongs to shard 0.
     ///
     /// The expression runs as SQL, so never build it from untrusted input. It must always give the
-    /// same result for a row.
+    /// same result for a row. Unlike with a key, every shard claims a batch whenever the table grows.
     pub fn expression(mut self, sql: impl Into<String>) -> Self {
         self.expression = Some(sql.into());
         self
@@ -72,6 +77,19 @@ impl BatchConfig {
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
         self.idle_timeout = timeout;
         self
+    }
+
+    /// Sets how long a shard without rows stays behind, so that tests can count its claims.
+    #[doc(hidden)]
+    pub fn __max_sleep(mut self, duration: Duration) -> Self {
+        self.max_sleep = duration;
+        self
+    }
+
+    /// Returns what a poll needs to tell which of `count` shards have rows. An expression gets no
+    /// hints, because the poll would run it under another role.
+    pub(super) fn division(&self, count: NonZeroU16) -> Option<Division> {
+        self.key.clone().filter(|_| count.get() > 1).map(|key| Division { key, count })
     }
 
     /// Says what is wrong with these settings for a keyspace of `count` shards.

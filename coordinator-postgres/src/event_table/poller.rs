@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use uuid::Uuid;
 
+use super::hints::{Division, Hints, PolledTable};
 use super::horizon::{Horizon, Observation};
 use super::key_check::CheckedKeys;
 use crate::pool::Pool;
@@ -38,6 +39,28 @@ pub(super) struct CheckpointId {
     pub(super) shard: i32,
 }
 
+/// Values that polls use for as long as their owners keep them.
+#[derive(Debug)]
+struct Registry<T>(coordinator_backend_kit::Mutex<Vec<Weak<T>>>);
+
+impl<T: Clone> Registry<T> {
+    fn new() -> Self {
+        Self(coordinator_backend_kit::Mutex::default())
+    }
+
+    fn add(&self, value: T) -> Arc<T> {
+        let registration = Arc::new(value);
+        self.0.lock().push(Arc::downgrade(&registration));
+        registration
+    }
+
+    fn values(&self) -> Vec<T> {
+        let mut values = self.0.lock();
+        values.retain(|it| it.strong_count() > 0);
+        values.iter().filter_map(|it| it.upgrade().as_deref().cloned()).collect()
+    }
+}
+
 /// The waiters take turns at polling, so nothing runs while there are none.
 #[derive(Debug)]
 pub(super) struct Poller {
@@ -45,7 +68,9 @@ pub(super) struct Poller {
     pub(super) table: String,
     pub(super) column: String,
     /// The checkpoints that each poll reads.
-    checkpoints: coordinator_backend_kit::Mutex<Vec<Weak<CheckpointId>>>,
+    checkpoints: Registry<CheckpointId>,
+    /// The divisions that each poll takes hints for.
+    divisions: Registry<Division>,
     checked_keys: CheckedKeys,
     state: Mutex<State>,
 }
@@ -55,6 +80,7 @@ pub(super) struct Poller {
 pub(super) struct State {
     pub(super) horizon: Horizon,
     pub(super) consumers: Consumers,
+    pub(super) hints: Hints,
     /// When the last poll was sent.
     pub(super) polled_at: Instant,
     is_failing: bool,
@@ -144,15 +170,22 @@ impl Poller {
         let state = State {
             horizon: Horizon::default(),
             consumers: Consumers::default(),
+            hints: Hints::default(),
             polled_at: now,
             is_failing: false,
             next_poll: now,
             changed_at: now,
             warn_after: WARN_AFTER,
         };
-        let checkpoints = coordinator_backend_kit::Mutex::default();
-        let checked_keys = CheckedKeys::default();
-        Self { pool, table, column, checkpoints, checked_keys, state: Mutex::new(state) }
+        Self {
+            pool,
+            table,
+            column,
+            checkpoints: Registry::new(),
+            divisions: Registry::new(),
+            checked_keys: CheckedKeys::default(),
+            state: Mutex::new(state),
+        }
     }
 
     /// Warns once if equal values of the column `key` can go to different shards.
@@ -162,9 +195,12 @@ impl Poller {
 
     /// Makes later polls read a checkpoint, until the result is dropped.
     pub(super) fn register(&self, checkpoint: CheckpointId) -> Arc<CheckpointId> {
-        let registration = Arc::new(checkpoint);
-        self.checkpoints.lock().push(Arc::downgrade(&registration));
-        registration
+        self.checkpoints.add(checkpoint)
+    }
+
+    /// Makes later polls find out which shards have new rows, until the result is dropped.
+    pub(super) fn request_hints(&self, division: Division) -> Arc<Division> {
+        self.divisions.add(division)
     }
 
     pub(super) async fn bound_above(self: Arc<Self>, after: i64) -> Result<i64, StoreError> {
@@ -214,6 +250,8 @@ impl Poller {
             state.changed_at = Instant::now();
             state.warn_after = WARN_AFTER;
         }
+        // If this is canceled, the next waiter polls again, so nobody sees a partial update.
+        self.update_hints(state).await;
         state.next_poll = Instant::now() + state.interval();
         let unchanged_for = state.changed_at.elapsed();
         if unchanged_for >= state.warn_after {
@@ -224,7 +262,7 @@ impl Poller {
     }
 
     async fn observe(&self, safe: Option<i64>) -> Result<(Observation, Consumers), StoreError> {
-        let checkpoints = self.registered();
+        let checkpoints = self.checkpoints.values();
         let keyspaces = column(&checkpoints, |it| it.keyspace.to_string());
         let shards = column(&checkpoints, |it| it.shard);
         let shards = shards.as_slice();
@@ -249,10 +287,23 @@ impl Poller {
         Ok((observation, consumers))
     }
 
-    fn registered(&self) -> Vec<CheckpointId> {
-        let mut checkpoints = self.checkpoints.lock();
-        checkpoints.retain(|it| it.strong_count() > 0);
-        checkpoints.iter().filter_map(|it| it.upgrade().as_deref().copied()).collect()
+    async fn update_hints(&self, state: &mut State) {
+        let divisions = self.divisions.values();
+        let State { horizon, consumers, hints, .. } = state;
+        let is_consumed = !consumers.names.is_empty() && consumers.problem.is_none();
+        let Some(safe) = horizon.safe().filter(|_| is_consumed) else {
+            *hints = Hints::default();
+            return;
+        };
+        let table = PolledTable {
+            pool: &self.pool,
+            table: &self.table,
+            names: &consumers.names,
+            column: &self.column,
+            generation: horizon.generation(),
+            safe,
+        };
+        hints.update(&table, divisions).await;
     }
 
     async fn warn_if_stalled(&self, horizon: &Horizon, failure: Option<StoreError>) {

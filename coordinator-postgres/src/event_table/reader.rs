@@ -1,4 +1,4 @@
-//! Decides when a shard has another batch to claim (C7).
+//! Decides when a shard has another batch to claim (C7, C11).
 
 use std::num::NonZeroU16;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,10 +15,12 @@ use tracing::warn;
 
 use super::abandoned::AbandonedBatches;
 use super::batch::{Batch, Bound, Consumer};
+use super::hints::Division;
 use super::identity::{self, TableIdentity};
 use super::lag::LagProbe;
 use super::poller::{CheckpointId, Obstacle, Poller, State};
 use super::retries::{Claim, FailedRow, Retries};
+use super::sleep::Sleep;
 use super::{BatchConfig, BatchError, EventTable};
 use crate::assignments::keyspace_id;
 use crate::connections::Connections;
@@ -33,6 +35,8 @@ pub struct ShardReader {
     poller: Arc<Poller>,
     runtime: Handle,
     checkpoint: Arc<CheckpointId>,
+    /// `None` if the shard gets no hints.
+    division: Option<Arc<Division>>,
     consumer: Arc<Consumer>,
     connections: Weak<Connections>,
     /// The command that sets every shard's position to `ID`.
@@ -42,6 +46,7 @@ pub struct ShardReader {
     /// `None` until the first batch.
     progress: Mutex<Option<Progress>>,
     retries: Mutex<Retries>,
+    sleep: Mutex<Sleep>,
     is_replaced: AtomicBool,
 }
 
@@ -79,6 +84,8 @@ impl ShardReader {
             keyspace: keyspace_id(group, guard.keyspace()),
             shard: guard.shard().get().into(),
         });
+        let division = config.division(count).map(|it| poller.request_hints(it));
+        let sleep = Mutex::new(Sleep::new(config.max_sleep));
         let abandoned = AbandonedBatches::new(config.idle_timeout);
         let consumer = Arc::new(Consumer {
             table: poller.table.clone(),
@@ -93,6 +100,7 @@ impl ShardReader {
             poller,
             runtime: table.runtime.clone(),
             checkpoint,
+            division,
             consumer,
             connections: table.connections.clone(),
             reset_command,
@@ -100,6 +108,7 @@ impl ShardReader {
             abandoned,
             progress: Mutex::new(None),
             retries: Mutex::default(),
+            sleep,
             is_replaced: AtomicBool::new(false),
         })
     }
@@ -152,7 +161,7 @@ impl ShardReader {
         Precompiled::new(async move { task.await.map_err(|error| error.to_string())? })
     }
 
-    /// Waits until the shard's position is below the table's bound.
+    /// Waits until the shard's position is below the table's bound, and it has a reason to claim.
     ///
     /// This waits in a task, so that a caller that stops polling its future can't block the others.
     pub fn next(self: &Arc<Self>) -> Precompiled<'_, Result<Batch, BatchError>> {
@@ -190,15 +199,14 @@ impl ShardReader {
     }
 
     async fn wait(self: Arc<Self>) -> Result<Batch, BatchError> {
-        let Consumer { config, count, .. } = &*self.consumer;
         let saved = self.consumer.saved.lock().take();
         let claim = self.consumer.claim.lock().take();
         if let (Some(rolled_back), None) = (claim, saved) {
             self.warn_if_slow(&rolled_back);
         }
         let is_first = self.progress.lock().is_none();
-        if let Some(key) = config.key.as_deref().filter(|_| is_first && count.get() > 1) {
-            self.poller.check_key(key).await;
+        if is_first && let Some(division) = &self.division {
+            self.poller.check_key(&division.key).await;
         }
         let asked_at = Instant::now();
         let check = |state: &State| self.bound(state, asked_at, saved).transpose();
@@ -209,7 +217,7 @@ impl ShardReader {
             self.end_abandoned_batches().await?;
         }
         self.record_batch(position);
-        let size = self.retries.lock().size(position, config.limit);
+        let size = self.retries.lock().size(position, self.consumer.config.limit);
         Ok(Batch::new(self.consumer.clone(), bound, size))
     }
 
@@ -233,7 +241,7 @@ impl ShardReader {
         }
     }
 
-    /// Returns the shard's position and the bound, if the shard is behind that.
+    /// Returns the shard's position and the bound, if the shard is behind that and has to claim.
     ///
     /// We never learn whether the last batch committed. The position that it `saved` only stands in
     /// until a later poll has read the checkpoint, and each claim loads the position again.
@@ -259,6 +267,13 @@ impl ShardReader {
         let Some(id) = state.horizon.safe().filter(|&safe| Some(safe) > position) else {
             return Ok(None);
         };
+        let seems_empty_after = |position| {
+            let shard = self.checkpoint.shard;
+            self.division.as_ref().is_some_and(|it| state.hints.is_empty_after(it, shard, position))
+        };
+        if !self.sleep.lock().must_claim(position, id, seems_empty_after) {
+            return Ok(None);
+        }
         let generation = state.horizon.generation().to_owned();
         let names = consumers.names.clone();
         Ok(Some((position, Bound { id, generation, names, checkpoint: checkpoint.clone() })))

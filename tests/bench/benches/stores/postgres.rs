@@ -125,6 +125,7 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     }),
     ("table/backlog", |bench| Box::pin(event_table::backlog(bench))),
     ("table/delay", |bench| Box::pin(event_table::delay(bench))),
+    ("table/waking", |bench| Box::pin(event_table::waking(bench))),
     ("table/writers", |bench| Box::pin(event_table::writers(bench))),
     ("exec/handoff", |bench| Box::pin(exec_shards::handoff(bench.effort, bench.namespace("exec")))),
     ("exec/idle", |bench| Box::pin(exec_shards::idle(bench.effort, bench.namespace("exec")))),

@@ -1,6 +1,8 @@
 //! Consuming a table in batches. The baseline has the same shards and checkpoints, but reads
 //! `id > position`, which can skip rows.
 
+mod waking;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,6 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls, Row};
 
+pub(super) use self::waking::measure as waking;
 use super::Bench;
 use super::baseline::{Session, session};
 use super::host::slower;
@@ -30,6 +33,8 @@ const WRITERS: usize = 8;
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 const SELECT: &str = "SELECT id, extract(epoch FROM clock_timestamp() - at)::float8 FROM events";
+const PROJECT: &str = "UPDATE totals SET total = total + 1 FROM events \
+    WHERE events.id = ANY($1) AND totals.account = events.account";
 const INSERT: &str = "INSERT INTO events (account) VALUES (floor(random() * 800))";
 const WARM_UP: &str = "INSERT INTO events (account) SELECT generate_series(0, 7)";
 
@@ -38,6 +43,10 @@ enum Reader {
     /// Has this batch size.
     Baseline(u32),
     Ours,
+    /// Divides the rows by an expression, so that every shard wakes for every row.
+    Unhinted,
+    /// Also updates one row for each event.
+    Projecting,
 }
 
 /// A node that reads the table, and records each event's age in seconds.
@@ -52,15 +61,13 @@ impl Consumer {
     async fn start(bench: &Bench, reader: Reader, shards: u16, start: i64) -> anyhow::Result<Self> {
         let config = PostgresConfig::new(bench.url()).schema("event_table");
         let backend = PostgresBackend::connect(config).await?;
-        let (table, limit) = match reader {
-            Reader::Baseline(limit) => (None, limit),
-            Reader::Ours => (Some(backend.event_table("events", "id")), LIMIT),
-        };
+        let table = backend.event_table("events", "id");
         let group = format!("bench-{}", rand::random::<u64>());
         let node = Node::builder(group).backend(backend).start().await?;
         let (record, ages) = watch::channel(Vec::new());
         let ready = Arc::new(tokio::sync::Barrier::new(usize::from(shards) + 1));
-        let worker = Worker { url: bench.url(), table, limit, start, ready: ready.clone(), record };
+        let worker =
+            Worker { url: bench.url(), table, reader, start, ready: ready.clone(), record };
         let sharding = node.sharding(ShardConfig::new("events", shards));
         let task = tokio::spawn(async { Ok(sharding.run(move |shard| worker.run(shard)).await?) });
         timeout(TIMEOUT, ready.wait()).await?;
@@ -81,9 +88,8 @@ impl Consumer {
 #[derive(Clone)]
 struct Worker {
     url: String,
-    /// `None` for the baseline.
-    table: Option<EventTable>,
-    limit: u32,
+    table: EventTable,
+    reader: Reader,
     start: i64,
     ready: Arc<tokio::sync::Barrier>,
     record: watch::Sender<Vec<f64>>,
@@ -95,20 +101,22 @@ impl Worker {
         tokio::spawn(connection);
         shard.save(self.start).await?;
         self.ready.wait().await;
-        match &self.table {
-            Some(table) => self.read_batches(&shard, table, &mut client).await,
-            None => self.read_by_hand(&shard, &mut client).await,
-        }
+        let config = match self.reader {
+            Reader::Baseline(limit) => return self.read_by_hand(&shard, limit, &mut client).await,
+            Reader::Ours | Reader::Projecting => BatchConfig::from("account"),
+            Reader::Unhinted => BatchConfig::new().expression("account"),
+        };
+        self.read_batches(&shard, config.limit(LIMIT), &mut client).await
     }
 
     async fn read_batches(
         &self,
         shard: &OwnedShard,
-        table: &EventTable,
+        config: BatchConfig,
         client: &mut Client,
     ) -> WorkResult {
         let look_up = client.prepare(&format!("{SELECT} WHERE id = ANY($1)")).await?;
-        let mut batches = shard.batches(table, BatchConfig::from("account").limit(self.limit))?;
+        let mut batches = shard.batches(&self.table, config)?;
         while let Some(batch) = batches.next().await? {
             let mut tx = client.transaction().await?;
             let claimed = batch.claim_in(&mut tx).await?;
@@ -116,6 +124,9 @@ impl Worker {
                 [] => Vec::new(),
                 ids => tx.query(&look_up, &[&ids]).await?,
             };
+            if matches!(self.reader, Reader::Projecting) && !rows.is_empty() {
+                tx.execute(PROJECT, &[&claimed.ids()]).await?;
+            }
             claimed.save_in(&mut tx).await?;
             tx.commit().await?;
             self.record_ages(&rows);
@@ -123,12 +134,16 @@ impl Worker {
         Ok(())
     }
 
-    async fn read_by_hand(&self, shard: &OwnedShard, client: &mut Client) -> WorkResult {
+    async fn read_by_hand(
+        &self,
+        shard: &OwnedShard,
+        limit: u32,
+        client: &mut Client,
+    ) -> WorkResult {
         let read = format!(
-            "{SELECT} WHERE id > $1 AND account % {} = {} ORDER BY id LIMIT {}",
+            "{SELECT} WHERE id > $1 AND account % {} = {} ORDER BY id LIMIT {limit}",
             shard.count(),
             shard.id(),
-            self.limit
         );
         let read = client.prepare(&read).await?;
         let mut is_behind = true;
@@ -141,7 +156,7 @@ impl Worker {
             let mut tx = client.transaction().await?;
             let position: i64 = shard.load_in(&mut tx).await?.unwrap_or(0);
             let rows = tx.query(&read, &[&position]).await?;
-            is_behind = rows.len() == self.limit as usize;
+            is_behind = rows.len() == limit as usize;
             if let Some(last) = rows.last() {
                 shard.save_in(&mut tx, last.get::<_, i64>(0)).await?;
             }
@@ -173,17 +188,45 @@ async fn last_id(admin: &Session) -> anyhow::Result<i64> {
     Ok(admin.query_one("SELECT max(id) FROM events", &[]).await?.get(0))
 }
 
+/// Returns the rate at which the last [`BACKLOG`] rows, which follow the ID `start`, are read.
+async fn catch_up(bench: &Bench, reader: Reader, shards: u16, start: u32) -> anyhow::Result<f64> {
+    let mut consumer = Consumer::start(bench, reader, shards, start.into()).await?;
+    let began = Instant::now();
+    consumer.until_read(BACKLOG as usize).await?;
+    let rate = rate(BACKLOG.into(), began.elapsed());
+    consumer.stop().await?;
+    Ok(rate)
+}
+
+async fn insert_slowly(admin: &Session, events: usize, pause_ms: u64) -> anyhow::Result<()> {
+    for _ in 0..events {
+        let pause = rand::random_range(pause_ms * 8 / 10..=pause_ms * 12 / 10);
+        sleep(Duration::from_millis(pause)).await;
+        admin.batch_execute(INSERT).await?;
+    }
+    Ok(())
+}
+
+/// Returns the median time from an insert until its row is read.
+async fn median_age(
+    bench: &Bench,
+    reader: Reader,
+    shards: u16,
+    events: usize,
+    pause_ms: u64,
+) -> anyhow::Result<f64> {
+    let admin = session(&bench.url()).await?;
+    let mut consumer = Consumer::start(bench, reader, shards, last_id(&admin).await?).await?;
+    insert_slowly(&admin, events, pause_ms).await?;
+    let ages = consumer.until_read(events).await?;
+    consumer.stop().await?;
+    Ok(median(ages))
+}
+
 /// Reads the last [`BACKLOG`] rows of a table that is ten times as large.
 pub(super) async fn backlog(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     create_table(bench, 10 * BACKLOG).await?;
-    let catch_up = async |reader, shards| {
-        let mut consumer = Consumer::start(bench, reader, shards, i64::from(9 * BACKLOG)).await?;
-        let began = Instant::now();
-        consumer.until_read(BACKLOG as usize).await?;
-        let rate = rate(BACKLOG.into(), began.elapsed());
-        consumer.stop().await?;
-        anyhow::Ok(rate)
-    };
+    let catch_up = |reader, shards| catch_up(bench, reader, shards, 9 * BACKLOG);
     let mut figures = Vec::new();
     for shards in [SHARDS, MANY_SHARDS] {
         let mut with_defaults = Vec::new();
@@ -210,25 +253,14 @@ pub(super) async fn backlog(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
 
 /// Measures the time from an insert until its row is read.
 pub(super) async fn delay(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
-    let admin = create_table(bench, BACKLOG).await?;
+    create_table(bench, BACKLOG).await?;
     let mut figures = Vec::new();
     for (label, shards, events, pause_ms) in [
         ("about 100 inserts/s", SHARDS, 500, 10),
         ("an idle table", SHARDS, 15, 1_500),
         ("about 100 inserts/s, 64 shards", MANY_SHARDS, 500, 10),
     ] {
-        let median_age = async |reader| {
-            let mut consumer =
-                Consumer::start(bench, reader, shards, last_id(&admin).await?).await?;
-            for _ in 0..events {
-                let pause = rand::random_range(pause_ms * 8 / 10..=pause_ms * 12 / 10);
-                sleep(Duration::from_millis(pause)).await;
-                admin.batch_execute(INSERT).await?;
-            }
-            let ages = consumer.until_read(events).await?;
-            consumer.stop().await?;
-            anyhow::Ok(median(ages))
-        };
+        let median_age = |reader| median_age(bench, reader, shards, events, pause_ms);
         let rounds =
             [(median_age(Reader::Baseline(LIMIT)).await?, median_age(Reader::Ours).await?)];
         let label = format!("median delay, {label}");

@@ -6,6 +6,7 @@ mod keys;
 mod sources;
 mod tables;
 mod transactions;
+mod waking;
 
 use coordinator_core::with_causes;
 use coordinator_integration::postgres::client;

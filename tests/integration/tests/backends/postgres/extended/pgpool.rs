@@ -8,7 +8,7 @@ use coordinator_integration::postgres::client;
 use coordinator_node::postgres::{
     BatchConfig, Fence as _, FenceStatement, PostgresBackend, PostgresConfig, Spill,
 };
-use coordinator_node::{Incoming, Node, ShardConfig, Topic};
+use coordinator_node::{Batches, Incoming, Node, OwnedShard, ShardConfig, Topic};
 use coordinator_servers::skip::found;
 use coordinator_servers::{Binaries, Pgpool, Postgres, Template};
 use sqlx::PgPool;
@@ -173,4 +173,46 @@ async fn ending_an_abandoned_batch_does_not_start_a_failover() {
     let log = pgpool.log();
     assert!(!log.contains("degenerate backend request"), "{log}");
     assert_eq!(stuck.unwrap_err().code(), Some(&SqlState::QUERY_CANCELED));
+}
+
+/// C11: a hint from the standby would show no rows, and a failed one would wake both shards.
+#[tokio::test]
+async fn a_table_hint_comes_from_the_primary() {
+    let Some((program, primary)) = start_primary() else {
+        return;
+    };
+    let writer = client(&primary.url()).await;
+    let table =
+        "create table events (id bigserial, account int); insert into events default values";
+    writer.batch_execute(table).await.unwrap();
+    let pgpool = Pgpool::start(&program, &primary).unwrap();
+    let backend = PostgresBackend::connect(PostgresConfig::new(pgpool.url())).await.unwrap();
+    let events = backend.event_table("events", "id");
+    let node = Node::builder("g").backend(backend).start().await.unwrap();
+    let mut shards = node.shards(ShardConfig::new("orders", 2)).await.unwrap();
+    let mut owned = [shards.next().await.unwrap(), shards.next().await.unwrap()];
+    owned.sort_by_key(OwnedShard::id);
+    let config = BatchConfig::from("account").__max_sleep(Duration::MAX);
+    let [mut even, mut odd] =
+        owned.each_ref().map(|shard| shard.batches(&events, config.clone()).unwrap());
+    let consume = async |batches: &mut Batches| {
+        let batch = timeout(LONG, batches.next()).await.unwrap().unwrap().unwrap();
+        let mut session = client(&primary.url()).await;
+        let mut tx = session.transaction().await.unwrap();
+        let claimed = batch.claim_in(&mut tx).await.unwrap();
+        let ids = claimed.ids().to_vec();
+        claimed.save_in(&mut tx).await.unwrap();
+        tx.commit().await.unwrap();
+        ids
+    };
+    assert_eq!(consume(&mut even).await, [1]);
+    assert!(consume(&mut odd).await.is_empty());
+    let write = async {
+        for id in 2..5 {
+            writer.batch_execute("insert into events (account) values (0)").await.unwrap();
+            assert_eq!(consume(&mut even).await, [id]);
+        }
+        writer.batch_execute("insert into events (account) values (1)").await.unwrap();
+    };
+    assert_eq!(tokio::join!(consume(&mut odd), write).0, [5]);
 }
