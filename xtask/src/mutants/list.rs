@@ -275,6 +275,8 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("C7", "only Postgres has tables; its tests cover a rollback and each reset"),
     ("C8", "only Postgres has tables; its tests commit, roll back and freeze a handler"),
     ("C9", "only Postgres has tables; its tests fail a batch in each way"),
+    ("C10", "the simulation has no tables or message log; the consumer tests change each source"),
+    ("C11", "only Postgres has tables; its tests count claims, also with a wrong hint"),
     ("V12", "it only affects an error's text, which the node's vote tests check"),
     ("V13", "it only affects the log, which the node's vote tests check"),
     ("U24", "the simulation runs without a message log"),
