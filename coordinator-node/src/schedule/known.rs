@@ -54,7 +54,8 @@ impl KnownRecord {
                 && stored.ledger.created > known.ledger.created
                 && self.predecessor.as_ref().is_none_or(|lost| lost.replaced_at != created)
             {
-                let ledger = close_history(name, known, created);
+                let mut ledger = close_history(name, known, created);
+                drop_overlap(&mut ledger.runs, known, created);
                 self.predecessor = Some(Predecessor { replaced_at: created, ledger });
             }
             // Another member may have continued from a rolled-back copy that predates a pause.
@@ -94,6 +95,19 @@ pub(super) fn close_history(name: &str, lost: &Record, replaced_at: Timestamp) -
         });
     }
     ledger
+}
+
+/// Removes the due times that a lost record's replacement also accounts for (J4). The replacement
+/// starts when its member did, which can be before the lost record ends.
+fn drop_overlap(runs: &mut Vec<Entry>, lost: &Record, replaced_at: Timestamp) {
+    runs.retain(|run| run.manual || run.due <= replaced_at);
+    if let Some(run) = runs.iter_mut().find(|run| run.through > Some(replaced_at))
+        && let Ok(calendar) = Calendar::new(&lost.cron, &lost.time_zone)
+    {
+        let last = calendar.latest(run.due, replaced_at);
+        run.through = (last > run.due).then_some(last);
+        run.count = (last == run.due).then_some(1);
+    }
 }
 
 /// Restores history that the store lost, or that a leader running 0.1.1 dropped.

@@ -229,3 +229,28 @@ async fn a_newcomer_does_not_erase_the_history() {
     fleet.until(250.0).await;
     assert_eq!(fleet.history().await, ["1 succeeded", "2 unknown", "3 succeeded", "4 succeeded"]);
 }
+
+/// J4
+#[tokio::test(start_paused = true)]
+async fn a_history_that_overlaps_its_replacement_lists_each_due_time_once() {
+    let fleet = Fleet::at(MIDNIGHT);
+    fleet.start_with("a", spread, succeed).await;
+    fleet.until(70.0).await;
+    fleet.store.link("a").cut();
+    fleet.until(130.0).await;
+    // This member never sees the first record, so its replacement starts here.
+    let b = fleet.start_with("b", spread, succeed).await;
+    fleet.store.link("b").cut();
+    fleet.until(235.0).await;
+    fleet.store.link("a").heal();
+    fleet.until(310.0).await;
+    fleet.store.link("a").cut();
+    fleet.store.forget_everything();
+    fleet.store.link("b").heal();
+    fleet.until(370.0).await;
+    fleet.store.link("a").heal();
+    b.shutdown().await.unwrap();
+    fleet.until(430.0).await;
+    let expected = ["1 succeeded", "2 skipped", "3-5 unknown", "6 succeeded", "7 succeeded"];
+    assert_eq!(fleet.history().await, expected);
+}
