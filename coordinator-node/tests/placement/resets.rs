@@ -177,10 +177,38 @@ async fn fenced_work_is_reported_until_the_planner_restarts_it() {
     let fence = FencingToken::new(owner.token.get() + 1);
     let checkpoints = fleet.store.connect("other").checkpoints.unwrap();
     checkpoints.load(&"test".into(), &"orders".into(), ShardId::new(0), fence).await.unwrap();
-    pass(300.0).await;
+    pass(5.0).await;
     assert_eq!(node.health().failures[0].name, "shard orders/0");
 
     fleet.placement.reset_checkpoints("orders", None, Some(at(7))).await.unwrap();
     until(|| starts.of(0) == [0, 7]).await;
     assert_eq!(node.health().failures, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn fenced_work_restarts_if_the_store_loses_the_reset() {
+    for is_frozen in [false, true] {
+        let fleet = Fleet::of(&[]).await;
+        let node = node(&fleet.store, "a").await;
+        let starts = Starts::count(&node, 1, PERIOD);
+        pass(2.0).await;
+        if is_frozen {
+            fleet.placement.freeze_all().await.unwrap();
+        }
+        // The owner only learns of the reset from its rejected save.
+        let before_reset = fleet.store.replica();
+        let owner = node.owner_of("orders", 0).await.unwrap().unwrap();
+        let fence = FencingToken::new(owner.token.get() + 1);
+        let checkpoints = fleet.store.connect("other").checkpoints.unwrap();
+        checkpoints.load(&"test".into(), &"orders".into(), ShardId::new(0), fence).await.unwrap();
+        until(|| !node.health().failures.is_empty()).await;
+        fleet.store.fail_over(before_reset);
+
+        pass(120.0).await;
+        let before = fleet.positions().await;
+        pass(1.0).await;
+        assert_ne!(fleet.positions().await, before, "frozen: {is_frozen}");
+        assert!(starts.of(0).len() > 1);
+        assert_eq!(node.health().failures, []);
+    }
 }

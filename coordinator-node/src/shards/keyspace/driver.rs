@@ -50,6 +50,8 @@ struct Run {
     /// Set if the work stopped on its own, either because it finished or because its checkpoint was
     /// fenced. The shard then sits idle until it is revoked.
     ended_early: bool,
+    /// When the work stopped, if it stopped because it was fenced.
+    fenced_at: Option<Moment>,
 }
 
 pub(super) struct Driver {

@@ -4,6 +4,7 @@ use super::{Mutant, expression};
 
 const CHECKPOINT: &str = "coordinator-node/src/shards/checkpoint.rs";
 const DIRECTIVES: &str = "coordinator-core/src/machine/planner/directives.rs";
+const STALLS: &str = "coordinator-node/src/shards/keyspace/driver/stalls.rs";
 
 pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
@@ -53,6 +54,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["O4"],
         description: "An owner that a reset has fenced off never gets a new grant.",
         caught_by: &["ALL-OWNED"],
-        edits: &[expression(DIRECTIVES, "token < *fence", "false")],
+        edits: &[
+            expression(DIRECTIVES, "token < *fence", "false"),
+            expression(STALLS, "now.since(at) >= limit", "false"),
+        ],
     },
 ];

@@ -77,6 +77,7 @@ impl Driver {
                 };
                 self.cache.set(Some(identity.clone()), stored.clone());
                 self.apply_document(identity, stored);
+                self.replace_fenced(now);
             }
             Err(error) => {
                 debug!(keyspace = %self.served.keyspace, error = %error, "failed to read the assignment");

@@ -37,6 +37,7 @@ impl Driver {
             end_requested_at: None,
             cause: None,
             ended_early: false,
+            fenced_at: None,
         };
         self.runs.insert(lease.id(), run);
         self.served.failing.granted(|| lease.work(), &lease.state);
@@ -101,7 +102,9 @@ impl Driver {
         }
         let Some(end_requested_at) = run.end_requested_at else {
             run.ended_early = true;
-            if lost == Some(LostCause::Superseded) {
+            // A supervised program drains when it is fenced, and doesn't lose its lease.
+            if lost.map_or(run.state.is_draining(), |cause| cause == LostCause::Superseded) {
+                run.fenced_at = Some(now);
                 let error = "its checkpoint was reset or claimed; waiting for the planner to \
                              reassign it";
                 failures.list(&name(), error, Listed::UntilRestart);
@@ -109,7 +112,7 @@ impl Driver {
             debug!(keyspace = %self.served.keyspace, %shard, %token, "shard is idle");
             return false;
         };
-        if lost == Some(LostCause::Superseded) {
+        if lost == Some(LostCause::Superseded) || run.fenced_at.is_some() {
             failures.remove(&name());
         } else if run.cause.is_some() {
             failures.restarted(&name());

@@ -13,6 +13,8 @@ use crate::runtime::failures::Listed;
 /// Each check visits every run, so checks are periodic instead of following each run's deadline.
 const CHECKS_PER_LIMIT: u32 = 4;
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// A planner can take one TTL to read a restart, and then waits another for its operator (O4).
+const FENCED_TTLS: u32 = 3;
 
 impl Driver {
     pub(super) fn next_stall_check(&self) -> Option<Moment> {
@@ -41,6 +43,15 @@ impl Driver {
             stalled.insert((shard, token));
         }
         self.ask_to_move(&stalled);
+    }
+
+    /// Asks for new grants for fenced work that the planner hasn't restarted. The store may have
+    /// lost the reset that fenced it before this member read any of its assignments (O4).
+    pub(super) fn replace_fenced(&mut self, now: Moment) {
+        let limit = self.served.context.timing.ttl() * FENCED_TTLS;
+        let is_forgotten = |run: &Run| run.fenced_at.is_some_and(|at| now.since(at) >= limit);
+        let forgotten = self.runs.iter().filter(|(_, run)| is_forgotten(run));
+        self.ask_to_move(&forgotten.map(|(id, _)| *id).collect());
     }
 
     /// Cancels runs, which restart here after a TTL unless the planner has moved them.
