@@ -2,6 +2,7 @@
 //!
 //! Nothing here sends a notification, so only that poll can wake a feed.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use coordinator_core::{FeedEvent, GapCause, Start};
@@ -29,6 +30,18 @@ fn store(count: usize, payload: &str) -> String {
 const EXPIRE: &str = "select {schema}.log_number(array(select {schema}.log_topics())); \
     select {schema}.log_clean(1, -1000, true)";
 
+/// Returns a function that counts `text` in the server's log. It only searches new lines, because
+/// searching the whole log every few milliseconds starves the feeds, which share this thread.
+fn counter(server: &Postgres, text: &str) -> impl Fn() -> usize {
+    let (searched, count) = (Cell::new(0), Cell::new(0));
+    move || {
+        let log = server.log();
+        let end = log.rfind('\n').unwrap_or(0);
+        count.set(count.get() + log[searched.replace(end)..end].matches(text).count());
+        count.get()
+    }
+}
+
 async fn only_changed_topics_are_read(cursors: Cursors, is_pooled: bool) {
     let Some(server) = Postgres::start(&[("log_statement", "all")]).await.unwrap() else { return };
     let kit = Kit::at(Schema::at(server.url()), |config| {
@@ -46,8 +59,8 @@ async fn only_changed_topics_are_read(cursors: Cursors, is_pooled: bool) {
     let bus = bus_of(PostgresBackend::connect(config).await.unwrap());
     let client = kit.client().await;
     let run = async |statements: &str| client.batch_execute(&kit.sql(statements)).await.unwrap();
-    let count = |function: &str| server.log().matches(function).count();
-    let reads = || count("beacon, payload from");
+    let reads = counter(&server, "beacon, payload from");
+    let polls = counter(&server, "held_back from");
     run(&format!("{}; {EXPIRE}", store(TOPICS, "expired"))).await;
 
     let mut feeds = Vec::new();
@@ -64,8 +77,8 @@ async fn only_changed_topics_are_read(cursors: Cursors, is_pooled: bool) {
     let _forwarding = tokio::spawn(forward);
     let mut next = async || timeout(LONG, events.recv()).await.expect("no event").unwrap();
     let until_polled = async |times: usize| {
-        let before = count("held_back from");
-        until("the log is polled", async || count("held_back from") >= before + times).await;
+        let before = polls();
+        until("the log is polled", async || polls() >= before + times).await;
     };
 
     // A new row, which is also unnumbered.
