@@ -48,7 +48,7 @@ struct Run {
     end_requested_at: Option<Moment>,
     cause: Option<LostCause>,
     /// Set if the work stopped on its own, either because it finished or because its checkpoint was
-    /// fenced. The shard then sits idle until it is revoked.
+    /// fenced. The shard then sits idle until it is revoked, or reported as stalled (O4).
     ended_early: bool,
     /// When the work stopped, if it stopped because it was fenced.
     fenced_at: Option<Moment>,
