@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use coordinator_node::__private::{EarlyStop, stop_early};
 use coordinator_node::core::{
     Claim, ClaimId, FencingToken, Instance, Join, MEMBER_FORMAT, ShardId,
 };
-use coordinator_node::{Key, PlacementError, Position, SaveError, ShardConfig};
+use coordinator_node::{Key, Node, OwnedShard, PlacementError, Position, SaveError, ShardConfig};
 use tokio::time::timeout;
 
 use super::{Fleet, Starts, assert_rejected, at};
@@ -211,4 +212,38 @@ async fn fenced_work_restarts_if_the_store_loses_the_reset() {
         assert!(starts.of(0).len() > 1);
         assert_eq!(node.health().failures, []);
     }
+}
+
+/// A program under `exec` drains when it is fenced, and keeps its lease.
+#[tokio::test(start_paused = true)]
+async fn a_fenced_program_restarts_if_the_store_loses_the_reset() {
+    let fleet = Fleet::of(&[]).await;
+    let builder = Node::builder("test").member("a").backend(fleet.store.connect("a"));
+    let node = stop_early(builder, EarlyStop::Membership).start().await.unwrap();
+    let mut shards = node.shards(ShardConfig::new("orders", 2)).await.unwrap();
+    let mut owned = [shards.next().await.unwrap(), shards.next().await.unwrap()];
+    owned.sort_by_key(OwnedShard::id);
+    let [old, other] = owned;
+    drop(other);
+    // A fence only counts as a reset once the assignment has reached its epoch.
+    fleet.placement.reset_checkpoints("orders", Some(1.into()), None).await.unwrap();
+    let _other = shards.next().await.unwrap();
+    pass(30.0).await;
+    let before_reset = fleet.store.replica();
+    let fence = FencingToken::new(old.token().unwrap().get() + 1);
+    let checkpoints = fleet.store.connect("other").checkpoints.unwrap();
+    checkpoints.load(&"test".into(), &"orders".into(), ShardId::new(0), fence).await.unwrap();
+
+    assert!(matches!(old.save(1).await, Err(SaveError::Lost(_))));
+    within(1.0, old.draining()).await;
+    old.token().unwrap();
+    drop(old);
+    pass(1.0).await;
+    assert_eq!(node.health().failures[0].name, "shard orders/0");
+    fleet.store.fail_over(before_reset);
+
+    let new = within(120.0, shards.next()).await.unwrap();
+    assert_eq!(new.id(), ShardId::new(0));
+    new.save(2).await.unwrap();
+    assert_eq!(node.health().failures, []);
 }
