@@ -33,11 +33,13 @@ const EXPIRE: &str = "select {schema}.log_number(array(select {schema}.log_topic
 /// Returns a function that counts `text` in the server's log. It only searches new lines, because
 /// searching the whole log every few milliseconds starves the feeds, which share this thread.
 fn counter(server: &Postgres, text: &str) -> impl Fn() -> usize {
-    let (searched, count) = (Cell::new(0), Cell::new(0));
+    let searched_bytes = Cell::new(0);
+    let count = Cell::new(0);
     move || {
         let log = server.log();
         let end = log.rfind('\n').unwrap_or(0);
-        count.set(count.get() + log[searched.replace(end)..end].matches(text).count());
+        let new_lines = &log[searched_bytes.replace(end)..end];
+        count.set(count.get() + new_lines.matches(text).count());
         count.get()
     }
 }
