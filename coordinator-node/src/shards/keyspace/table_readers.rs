@@ -1,4 +1,4 @@
-//! Reports the lag of a keyspace's shards that consume a table.
+//! Reports the lag of a keyspace's shards that consume a table, and warns if one is stuck.
 //!
 //! A shard counts for as long as this node owns it, even if its work is stuck, keeps failing, or
 //! hasn't started its loop yet.
@@ -14,12 +14,14 @@ use coordinator_core::{Epoch, Keyspace, ShardId};
 use coordinator_postgres::__private::{Lag, LagProbe, ShardReader};
 use coordinator_postgres::BatchError;
 use tokio::time::Instant;
+use tracing::warn;
 
 use crate::runtime::context::Context;
 use crate::runtime::portable::sleep;
 use crate::telemetry;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The latest reader of each of a keyspace's grants. A task reports on the shards from the first
 /// reader on, until this node owns none.
@@ -101,7 +103,11 @@ impl TableReaders {
         let report = async {
             let mut last_lag = Lag::default();
             let mut readable_at = Instant::now();
+            let mut warn_from = Instant::now();
             while let Some(probes) = self.current() {
+                if Instant::now() >= warn_from && self.warn_if_stuck() {
+                    warn_from = Instant::now() + WARNING_INTERVAL;
+                }
                 if let Some(lag) = probes.highest_lag().await {
                     last_lag = lag;
                     readable_at = Instant::now();
@@ -117,6 +123,22 @@ impl TableReaders {
             *self.state.lock() = State::default();
         }
         self.publish(Lag::default());
+    }
+
+    /// Logs the oldest overdue batch, and returns whether there is one.
+    fn warn_if_stuck(&self) -> bool {
+        let overdue = |((shard, _), entry): (&(ShardId, Epoch), &Entry)| {
+            Some((entry.reader.overdue_batch_age()?, *shard, entry.reader.clone()))
+        };
+        let oldest =
+            self.state.lock().entries.iter().filter_map(overdue).max_by_key(|(age, ..)| *age);
+        let Some((age, shard, reader)) = oldest else {
+            return false;
+        };
+        warn!(keyspace = %self.keyspace, %shard, table = reader.table(), waited_seconds = age.as_secs(),
+            "table consumer has not finished its batch; its handler is slow or stuck, or is waiting \
+             for a connection from an exhausted pool");
+        true
     }
 
     /// Forgets the shards that have moved, and returns the others' probes, if there are any.

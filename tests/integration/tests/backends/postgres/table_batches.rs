@@ -4,6 +4,7 @@ mod abandoned;
 mod failures;
 mod keys;
 mod sources;
+mod stuck;
 mod tables;
 mod transactions;
 mod waking;
