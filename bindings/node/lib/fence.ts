@@ -106,7 +106,8 @@ function checkClient(client: unknown): void {
     expect(!isBuilder, 'client', 'a function that runs SQL, such as `sql => trx.raw(sql)`')
     return
   }
-  const expected = 'a `pg` client, or a function that runs SQL in your transaction'
+  const expected =
+    'a `pg` client, or a function that runs SQL in your transaction, such as `sql => trx.raw(sql)`'
   expect(hasMethods(client, 'query') && !hasMethods(client, 'execute'), 'client', expected)
   const isPool = 'idleCount' in (client as object)
   expect(!isPool, 'client', 'a connection from `pool.connect()`, not a pool')

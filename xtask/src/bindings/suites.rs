@@ -161,6 +161,7 @@ fn install_fleet(installation: &Installation) -> Result<Command, Error> {
 fn install_apps(installation: &Installation) -> Result<Command, Error> {
     languages::provide_uwsgi()?;
     let project = installation.copy_all("apps")?;
+    installation.copy_all(MANUAL)?;
     installation.install_tarball(&project)?;
     let venv = installation.install_wheel()?;
     process::run(&mut venv.install(&["--requirement", "apps/requirements.txt"]))?;
