@@ -16,6 +16,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 from coordinator_fleet import Invalid, sync
+from coordinator_fleet.sync._turns import Turns
 from support import DEADLINE, block_until, on, setting
 
 pytestmark = on("postgres")
@@ -257,6 +258,32 @@ async def test_an_asyncio_handlers_error_is_kept_on_a_dead_connection(node, even
         await batches.aclose()
 
     await run_async(node, work)
+
+
+@pytest.mark.parametrize("wait", ["batches", "every", "wait_for_rows"])
+def test_a_thread_that_gets_its_turn_during_a_drain_starts_nothing(
+    blocking, events, monkeypatch, wait
+):
+    table, queued, results = events(), Queue(), Queue()
+    take = Turns.take
+
+    def take_during_drain(turns, lease):
+        queued.put(lease)
+        block_until(lambda: lease.draining)
+        take(turns, lease)
+
+    @blocking.shards("balances", count=1, concurrency=1)
+    def work(shard):
+        monkeypatch.setattr(Turns, "take", take_during_drain)
+        if wait == "wait_for_rows":
+            results.put(shard.wait_for_rows(table, after=0) is not None)
+        else:
+            loop = shard.batches(table) if wait == "batches" else shard.every(1)
+            results.put(any(True for _ in loop))
+
+    queued.get(timeout=DEADLINE)
+    blocking.stop_service("balances")
+    assert results.get(timeout=DEADLINE) is False
 
 
 def test_an_open_writer_shows_as_lag_until_it_commits(url, postgres, events):

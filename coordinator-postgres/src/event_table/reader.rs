@@ -3,7 +3,6 @@
 use std::num::NonZeroU16;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
@@ -29,8 +28,6 @@ use crate::connections::Connections;
 /// How many batches in a row can fail to commit before that is logged. The warning is repeated
 /// whenever their number has doubled.
 const WARN_AFTER_REPEATS: u32 = 16;
-/// How many idle timeouts a loop can keep a batch unsaved before it is overdue.
-const OVERDUE_AFTER_TIMEOUTS: u32 = 3;
 
 /// One loop over a shard's batches.
 #[derive(Debug)]
@@ -48,8 +45,6 @@ pub struct ShardReader {
     abandoned: AbandonedBatches,
     /// `None` until the first batch.
     progress: Mutex<Option<Progress>>,
-    /// When the loop got its batch, until it asks for another or the work fails.
-    delivered_at: Mutex<Option<Instant>>,
     retries: Mutex<Retries>,
     sleep: Mutex<Sleep>,
     is_replaced: AtomicBool,
@@ -112,7 +107,6 @@ impl ShardReader {
             key: lease.key.clone(),
             abandoned,
             progress: Mutex::new(None),
-            delivered_at: Mutex::new(None),
             retries: Mutex::default(),
             sleep,
             is_replaced: AtomicBool::new(false),
@@ -182,19 +176,9 @@ impl ShardReader {
         LagProbe { poller: self.poller.clone(), checkpoint: self.checkpoint.clone() }
     }
 
-    /// Returns how long the loop has had its batch, if it should have saved it by now. The idle
-    /// timeout only ends a session, which doesn't wake a handler that is waiting for something else.
-    pub fn overdue_batch_age(&self) -> Option<Duration> {
-        let age = self.delivered_at.lock().as_ref()?.elapsed();
-        let is_saved = self.consumer.saved.lock().is_some();
-        let limit = self.consumer.config.idle_timeout * OVERDUE_AFTER_TIMEOUTS;
-        (!is_saved && age >= limit).then_some(age)
-    }
-
     /// Makes the batch that the work has failed on come again smaller, if it had claimed one.
     /// Returns the batch's row if there was only one.
     pub fn work_failed(&self) -> Option<FailedRow> {
-        *self.delivered_at.lock() = None;
         let claim = self.consumer.claim.lock().take()?;
         let was_slow = self.warn_if_slow(&claim);
         self.retries.lock().failed(claim, was_slow)
@@ -215,7 +199,6 @@ impl ShardReader {
     }
 
     async fn wait(self: Arc<Self>) -> Result<Batch, BatchError> {
-        *self.delivered_at.lock() = None;
         let saved = self.consumer.saved.lock().take();
         let claim = self.consumer.claim.lock().take();
         if let (Some(rolled_back), None) = (claim, saved) {
@@ -235,7 +218,6 @@ impl ShardReader {
         }
         self.record_batch(position);
         let size = self.retries.lock().size(position, self.consumer.config.limit);
-        *self.delivered_at.lock() = Some(Instant::now());
         Ok(Batch::new(self.consumer.clone(), bound, size))
     }
 

@@ -41,8 +41,7 @@ class Lease(BaseLease["ThreadSession"]):
     def every(self, period: Duration) -> Iterator[None]:
         """Yield immediately and then every `period` seconds, until the work should drain."""
         due = None
-        while (due := self._wait(self._request("tick", period=period, due=due))) is not None:
-            self.check()
+        while (due := self._next(self._request("tick", period=period, due=due))) is not None:
             yield
 
     def until_drain(self, stream: Stream[T]) -> Stream[T]:
@@ -62,7 +61,7 @@ class Lease(BaseLease["ThreadSession"]):
         a sequence must fill its `column`. Raises `Invalid` if the table is unsuitable.
         """
         request = self._request("wait_for_rows", table=table, column=column, after=str(after))
-        bound = self._wait(request)
+        bound = self._next(request)
         self.check()
         return None if bound is None else int(bound)
 
@@ -118,6 +117,11 @@ class Lease(BaseLease["ThreadSession"]):
     def _wait(self, request: str, timeout: Duration | None = None) -> Any:
         with self._session.inactive(self):
             return self._session.run(request, timeout=timeout)
+
+    def _next(self, request: str) -> Any:
+        """Wait for more work. Returns `None` on a drain, even one that begins before our turn."""
+        result = self._wait(request)
+        return None if result is None or self.draining else result
 
 
 class _Checkpointed(Lease):
@@ -219,7 +223,7 @@ class Shard(_Checkpointed, BaseShard["ThreadSession"]):
             idle_timeout=idle_timeout,
         )
         handle = self._session.run(request)
-        while self._wait(self._request("next_batch", batches=handle)):
+        while self._next(self._request("next_batch", batches=handle)):
             yield Batch(self._fence, handle)
 
 
