@@ -81,7 +81,8 @@ impl OwnedShard {
         let reader = ShardReader::new(table, config, guard, lease, group, self.count(), reset)?;
         let reader = Arc::new(reader);
         let owner = Arc::downgrade(&self.lease);
-        served.table_readers.insert(self.lease.id(), owner, reader.clone())?;
+        let state = self.lease.state.clone();
+        served.table_readers.insert(self.lease.id(), owner, state, reader.clone())?;
         self.lease.mark_consumer();
         Ok(Batches { reader, view: self.view(), unchecked: Some(Arc::downgrade(&self.lease)) })
     }

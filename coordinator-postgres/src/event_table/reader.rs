@@ -3,6 +3,7 @@
 use std::num::NonZeroU16;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
@@ -28,6 +29,8 @@ use crate::connections::Connections;
 /// How many batches in a row can fail to commit before that is logged. The warning is repeated
 /// whenever their number has doubled.
 const WARN_AFTER_REPEATS: u32 = 16;
+/// How many idle timeouts a loop can spend on a batch before it counts as stuck.
+const STUCK_AFTER_TIMEOUTS: u32 = 3;
 
 /// One loop over a shard's batches.
 #[derive(Debug)]
@@ -174,6 +177,21 @@ impl ShardReader {
     /// Returns a probe for this shard's lag.
     pub fn lag_probe(&self) -> LagProbe {
         LagProbe { poller: self.poller.clone(), checkpoint: self.checkpoint.clone() }
+    }
+
+    /// Returns whether work that has made no progress for `quiet_for` should have committed its batch
+    /// by now. The idle timeout only ends a session, which doesn't wake work that awaits something else.
+    pub async fn is_stuck(&self, quiet_for: Duration) -> bool {
+        let limit = self.consumer.config.idle_timeout * STUCK_AFTER_TIMEOUTS;
+        let Some(batch) = self.progress.lock().filter(|_| quiet_for >= limit) else {
+            return false;
+        };
+        let is_uncommitted = |State { consumers, .. }: &State| {
+            let checkpoint = consumers.positions.get(&self.checkpoint);
+            let stored = checkpoint.and_then(|it| consumers.parse(it.as_deref()).ok());
+            Some(stored.is_some_and(|stored| stored <= batch.position))
+        };
+        self.poller.wait_for(is_uncommitted).await.unwrap_or(false)
     }
 
     /// Makes the batch that the work has failed on come again smaller, if it had claimed one.

@@ -4,6 +4,7 @@
 //! hasn't started its loop yet.
 
 use std::any::Any;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 use std::sync::{Arc, Weak};
@@ -16,6 +17,7 @@ use coordinator_postgres::BatchError;
 use tokio::time::Instant;
 use tracing::warn;
 
+use crate::lease::LeaseState;
 use crate::runtime::context::Context;
 use crate::runtime::portable::sleep;
 use crate::telemetry;
@@ -44,6 +46,7 @@ struct State {
 
 struct Entry {
     lease: Weak<dyn Any + Send + Sync>,
+    lease_state: Arc<LeaseState>,
     reader: Arc<ShardReader>,
 }
 
@@ -79,6 +82,7 @@ impl TableReaders {
         self: &Arc<Self>,
         grant: (ShardId, Epoch),
         lease: Weak<dyn Any + Send + Sync>,
+        lease_state: Arc<LeaseState>,
         reader: Arc<ShardReader>,
     ) -> Result<(), BatchError> {
         let mut state = self.state.lock();
@@ -88,7 +92,7 @@ impl TableReaders {
         if state.table.replace(reader.lag_probe()).is_none() {
             self.context.tasks.spawn_untracked(self.clone().run());
         }
-        state.entries.insert(grant, Entry { lease, reader });
+        state.entries.insert(grant, Entry { lease, lease_state, reader });
         Ok(())
     }
 
@@ -105,7 +109,7 @@ impl TableReaders {
             let mut readable_at = Instant::now();
             let mut warn_from = Instant::now();
             while let Some(probes) = self.current() {
-                if Instant::now() >= warn_from && self.warn_if_stuck() {
+                if Instant::now() >= warn_from && self.warn_if_stuck().await {
                     warn_from = Instant::now() + WARNING_INTERVAL;
                 }
                 if let Some(lag) = probes.highest_lag().await {
@@ -125,20 +129,30 @@ impl TableReaders {
         self.publish(Lag::default());
     }
 
-    /// Logs the oldest overdue batch, and returns whether there is one.
-    fn warn_if_stuck(&self) -> bool {
-        let overdue = |((shard, _), entry): (&(ShardId, Epoch), &Entry)| {
-            Some((entry.reader.overdue_batch_age()?, *shard, entry.reader.clone()))
-        };
-        let oldest =
-            self.state.lock().entries.iter().filter_map(overdue).max_by_key(|(age, ..)| *age);
-        let Some((age, shard, reader)) = oldest else {
-            return false;
-        };
-        warn!(keyspace = %self.keyspace, %shard, table = reader.table(), waited_seconds = age.as_secs(),
-            "table consumer has not finished its batch; its handler is slow or stuck, or is waiting \
-             for a connection from an exhausted pool");
-        true
+    /// Logs the shard that has been stuck in a batch for longest, and returns whether there is one.
+    async fn warn_if_stuck(&self) -> bool {
+        for (quiet_for, shard, reader) in self.by_last_progress() {
+            if reader.is_stuck(quiet_for).await {
+                warn!(keyspace = %self.keyspace, %shard, table = reader.table(),
+                    waited_seconds = quiet_for.as_secs(),
+                    "table consumer has not finished its batch; its handler is slow or stuck, or is \
+                     waiting for a connection from an exhausted pool");
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns each reader and how long its work has made no progress, longest first.
+    fn by_last_progress(&self) -> Vec<(Duration, ShardId, Arc<ShardReader>)> {
+        let now = self.context.now();
+        let mut readers = Vec::new();
+        for ((shard, _), entry) in &self.state.lock().entries {
+            let quiet_for = now.since(entry.lease_state.last_progress());
+            readers.push((quiet_for, *shard, entry.reader.clone()));
+        }
+        readers.sort_by_key(|(quiet_for, ..)| Reverse(*quiet_for));
+        readers
     }
 
     /// Forgets the shards that have moved, and returns the others' probes, if there are any.
