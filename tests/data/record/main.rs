@@ -6,6 +6,8 @@
 //! exits without shutting them down. `record rest URL EXPORTS` writes the remaining data, waits until
 //! those nodes have expired, and prints the manifest. Export files go in the directory `EXPORTS`.
 
+mod bank;
+mod consumers;
 mod depot;
 mod inventory;
 mod moves;
@@ -58,6 +60,7 @@ fn main() -> Result {
 
 async fn run_nodes(url: &str) -> Result {
     let backend = connect(url).await?;
+    bank::write(&backend, url).await?;
     office::write(&backend, url).await?;
     studio::run_node(&backend).await?;
     depot::run_nodes(&backend).await?;
@@ -73,6 +76,7 @@ async fn run_nodes(url: &str) -> Result {
     until(&backend, &["orders: shard", " at bob"]).await?;
     until(&backend, &["reports: shard", " at bob"]).await?;
     until(&backend, &["shards orders", "from ann to bob"]).await?;
+    bank::run_failing_leader(&backend).await?;
     // Let the remaining handoffs and history entries reach the store.
     sleep(NODE_TTL).await;
     until(&backend, &["printer is offline"]).await
@@ -81,23 +85,16 @@ async fn run_nodes(url: &str) -> Result {
 async fn start(backend: &Backend, group: &str, name: &str) -> Result<Node> {
     let node = Node::builder(group).backend(backend.clone()).member(name);
     let node = node.ttl(NODE_TTL).keep_history().start().await?;
-    let (fixed, dense) = (node.clone(), node.clone());
-    tokio::spawn(async move {
-        let work = fixed.run_shards(ShardConfig::new("orders", 4), |shard| async move {
-            shard.load::<String>().await?;
-            shard.save(format!("order {}", shard.id())).await?;
-            shard.draining().await;
-            Ok(())
-        });
-        work.await
-    });
-    tokio::spawn(async move {
-        let work = dense.run_dense("reports", |shard| async move {
-            while shard.tick(NODE_TTL).await {}
-            Ok(())
-        });
-        work.await
-    });
+    tokio::spawn(node.sharding(ShardConfig::new("orders", 4)).run(async |shard| {
+        shard.load::<String>().await?;
+        shard.save(format!("order {}", shard.id())).await?;
+        shard.draining().await;
+        Ok(())
+    }));
+    tokio::spawn(node.sharding("reports").run_dense(async |shard| {
+        while shard.tick(NODE_TTL).await {}
+        Ok(())
+    }));
     Ok(node)
 }
 
@@ -179,6 +176,7 @@ async fn write_rest(url: &str, exports: &Path) -> Result<Value> {
         "plant": plant,
         "depot": depot,
         "studio": inventory::studio(&backend).await?,
+        "bank": inventory::bank(&backend).await?,
         "groups": groups,
         "inventory": inventory,
         "recorded_at_micros": u64::try_from(UNIX_EPOCH.elapsed()?.as_micros())?,

@@ -10,7 +10,7 @@ use coordinator_node::{Node, Operator, ShardConfig};
 use tokio::sync::watch;
 
 use crate::inventory::{
-    DEPOT, FINISHED_MOVE, HALF_REPLACED, INTERRUPTED_MOVE, LOCATION, OFFICE, PLANT, REPLACED,
+    BANK, DEPOT, FINISHED_MOVE, HALF_REPLACED, INTERRUPTED_MOVE, LOCATION, OFFICE, PLANT, REPLACED,
     RESTORED, SHOP, STUDIO, durable,
 };
 use crate::{Result, start, until_listed};
@@ -36,7 +36,8 @@ pub(crate) async fn write_rest(
     exports: &Path,
 ) -> Result<BTreeMap<&'static str, Vec<String>>> {
     let exported = [SHOP, PLANT, DEPOT, OFFICE, STUDIO];
-    for group in exported {
+    // The tests adjust the cursors in `bank`, so it has an inventory without them.
+    for group in exported.into_iter().chain([BANK]) {
         export(backend, group, exports).await?;
     }
     let moved = [FINISHED_MOVE, INTERRUPTED_MOVE].map(<[_; 2]>::from);

@@ -20,12 +20,11 @@ parents=("$(dirname "$sources")" "$(dirname "$host")")
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch" "$sources" "$host"; rmdir --ignore-fail-on-non-empty "${parents[@]}"' EXIT
 mkdir -p "$sources" "${parents[@]}"
-cp "$here"/*.rs "$here/../../integration/tests/released/inventory.rs" "$sources"
+cp "$here"/*.rs "$here"/../../integration/tests/released/{consumers,inventory}.rs "$sources"
 cp "$here/../../integration/src/bin/schedule-set-host.rs" "$host"
 
 (cd "$checkout" && cargo build --workspace --all-features --example record --example schedule-set-host)
-for store in postgres redis sqlite mysql kubernetes; do
-    "${CARGO_TARGET_DIR:-$checkout/target}/debug/examples/record" "$store" "$scratch"
-done
+printf '%s\n' postgres redis sqlite mysql kubernetes |
+    xargs -P 5 -I STORE "${CARGO_TARGET_DIR:-$checkout/target}/debug/examples/record" STORE "$scratch"
 mkdir "$out"
 cp -r "$scratch"/. "$out"

@@ -181,7 +181,7 @@ pub(crate) async fn a_node_takes_over(backend: &Backend, manifest: &Manifest) {
     let running = owns_the_recorded_orders(&node).await;
     drop(in_time(node.election("leader").campaign()).await.expect("the campaign failed"));
     node.shutdown().await.expect("shutdown failed");
-    running.await.expect("the task panicked").expect("`run_shards` failed");
+    running.await.expect("the task panicked").expect("`Sharding::run` failed");
 
     let history = history(backend, SHOP).await.expect("the history should be readable");
     let is_recorded = |line: &&String| manifest.inventory.contains(line);
@@ -199,7 +199,7 @@ pub(crate) async fn owns_the_recorded_orders(node: &Node) -> JoinHandle<Result<(
     let (sender, mut shards) = mpsc::unbounded_channel();
     let owner = node.clone();
     let running = tokio::spawn(async move {
-        let work = owner.run_shards(ShardConfig::new("orders", 4), move |shard| {
+        let work = owner.sharding(ShardConfig::new("orders", 4)).run(move |shard| {
             let sender = sender.clone();
             async move {
                 sender.send((shard.id().get(), shard.load::<String>().await?))?;
@@ -211,7 +211,7 @@ pub(crate) async fn owns_the_recorded_orders(node: &Node) -> JoinHandle<Result<(
     });
     let mut positions = BTreeMap::new();
     while positions.len() < 4 {
-        positions.extend([in_time(shards.recv()).await.expect("`run_shards` stopped early")]);
+        positions.extend([in_time(shards.recv()).await.expect("`Sharding::run` stopped early")]);
     }
     let recorded = (0..4).map(|shard| (shard, Some(format!("order {shard}"))));
     assert_eq!(positions, recorded.collect());

@@ -9,26 +9,28 @@ use serde_json::{Value, json};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::checks::{self, is_the_same, operator};
-use crate::inventory::{DEPOT, FINISHED_MOVE, OFFICE, PLANT, SHOP, STUDIO, depot_from_outside};
+use crate::inventory::{
+    BANK, DEPOT, FINISHED_MOVE, OFFICE, PLANT, SHOP, STUDIO, depot_from_outside,
+};
 use crate::items::the_items_resume_under_their_controls;
-use crate::kept_rows;
 use crate::recording::{Manifest, Recording, memory_store};
 use crate::scenarios::fails;
+use crate::{bank, kept_rows};
 
 /// The releases that can export.
-const RELEASES: [&str; 3] = ["ce084ac7", "cd0929e0", "c8108338"];
+const RELEASES: [&str; 4] = ["ce084ac7", "cd0929e0", "c8108338", "1e92390f"];
 const STORES: [&str; 5] = ["kubernetes", "mysql", "postgres", "redis", "sqlite"];
 
 #[tokio::test(start_paused = true)]
 async fn every_export_imports_without_loss() {
     for release in RELEASES {
         for store in STORES {
-            imports_without_loss(&Recording::of(release, store)).await;
+            imports_without_loss(&Recording::of(release, store), store).await;
         }
     }
 }
 
-async fn imports_without_loss(recording: &Recording) {
+async fn imports_without_loss(recording: &Recording, store: &str) {
     let manifest = &recording.manifest;
     let backend = memory_store(manifest);
     let studio = manifest.studio.is_some().then_some(STUDIO);
@@ -37,6 +39,13 @@ async fn imports_without_loss(recording: &Recording) {
         import(&backend, group, &file).await;
         checks::the_group_is_read_back(&backend, manifest, group).await;
         every_field_is_exported_again(&backend, group, &file).await;
+    }
+    if manifest.bank.is_some() {
+        let file = recording.export(BANK);
+        import(&backend, BANK, &file).await;
+        bank::the_bank_is_read_back(&backend, manifest).await;
+        every_field_is_exported_again(&backend, BANK, &file).await;
+        bank::the_sources_can_be_forgotten(&backend, store).await;
     }
     the_depot_is_imported(&backend, manifest).await;
     checks::a_node_takes_over(&backend, manifest).await;

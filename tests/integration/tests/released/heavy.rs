@@ -40,6 +40,14 @@ macro_rules! recording {
 }
 
 #[cfg(feature = "kubernetes")]
+recording!(kubernetes_1e92390f, "1e92390f", super::kubernetes::Kubernetes);
+#[cfg(feature = "mysql")]
+recording!(mysql_1e92390f, "1e92390f", super::mysql::MySql);
+recording!(postgres_1e92390f, "1e92390f", super::postgres::Postgres);
+recording!(redis_1e92390f, "1e92390f", super::redis::Redis);
+recording!(sqlite_1e92390f, "1e92390f", super::sqlite::Sqlite);
+
+#[cfg(feature = "kubernetes")]
 recording!(kubernetes_c8108338, "c8108338", super::kubernetes::Kubernetes);
 #[cfg(feature = "mysql")]
 recording!(mysql_c8108338, "c8108338", super::mysql::MySql);

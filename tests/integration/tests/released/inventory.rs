@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 use coordinator_core::{
     Backend, BoxError, Document, EndReason, Group, Key, Layout, MemberId, MemberState, Slot, Work,
 };
-use coordinator_node::__private::{CRONTAB_PROBLEM, crontabs, failure_reports};
+use coordinator_node::__private::{CRONTAB_PROBLEM, Subject, crontabs, failure_reports};
 use coordinator_node::{Node, Operator, RunEntry, ScheduleState, ScheduleStatus};
 
 type Lines = Result<Vec<String>, BoxError>;
@@ -35,6 +35,8 @@ pub(crate) const STUDIO: &str = "studio";
 pub(crate) const REPLACED: &str = "replaced";
 /// The same, but the replacement was interrupted.
 pub(crate) const HALF_REPLACED: &str = "replacing";
+/// The group with consumers and a failing leader. It is empty before 0.1.7.
+pub(crate) const BANK: &str = "bank";
 /// The schedule of the row that has left the set in [`STUDIO`].
 pub(crate) const KEPT_ROW: &str = "digests/umbrella";
 /// Where the marks of both sources say that the group went.
@@ -152,6 +154,28 @@ pub(crate) async fn studio(backend: &Backend) -> Lines {
     let operator = operator.operator().await?;
     let mut lines = failures(&operator).await?;
     lines.extend(job_reports(&operator).await?);
+    Ok(lines)
+}
+
+/// Lists the failing leaders, keyspaces and controls of the group `bank`.
+pub(crate) async fn bank(backend: &Backend) -> Lines {
+    let operator = Node::builder(BANK).backend(backend.clone());
+    let operator = operator.operator().await?;
+    let mut lines = Vec::new();
+    for report in failure_reports(&operator).await? {
+        if let Subject::Leader(election) = report.subject() {
+            lines.push(format!(
+                "leader of {election} on {} {} at {}: failures [{}], error [{}]",
+                report.member,
+                report.instance,
+                report.at,
+                list(report.work.iter().map(|(_, count)| count)),
+                report.error
+            ));
+        }
+    }
+    lines.extend(layouts(backend, operator.group()).await?);
+    lines.extend(controls(&operator).await?);
     Ok(lines)
 }
 

@@ -1,10 +1,21 @@
 //! Checks that this build can open the data written by each release. `tests/data/README.md`
 //! explains how to add a recording.
 //!
+//! # 0.1.7 (`1e92390f`)
+//!
+//! All five stores hold the data listed for 0.1.6, and also the group `bank` and its export file:
+//!
+//! | part | stores | contents |
+//! |---|---|---|
+//! | failing leader | All | `uma` failed twice as the leader of `mailer/eu` |
+//! | requests that changed nothing | All | Empty controls, and the mark of an open group |
+//! | topic consumers | Postgres, Redis | The sources and positions of `consume`, its form in the bindings, and `consume_sharded`. Each handled four of eight messages. |
+//! | keyspace `refunds` | Postgres, Redis | A position whose source was forgotten |
+//! | table consumers | Postgres | The sources and positions for an integer key, a text key and an expression, after four rows. The dump doesn't include the table. |
+//!
 //! # 0.1.6 (`c8108338`)
 //!
-//! All five stores hold the data listed for 0.1.5, and Postgres has schema version 7. The positions
-//! of topic and table consumers are ordinary checkpoints, and have no recording of their own.
+//! All five stores hold the data listed for 0.1.5, and Postgres has schema version 7.
 //!
 //! # 0.1.5 (`cd0929e0`)
 //!
@@ -119,7 +130,9 @@
 
 #![allow(clippy::expect_used, clippy::panic, reason = "test helpers panic on failure")]
 
+mod bank;
 mod checks;
+mod consumers;
 mod exports;
 mod heavy;
 mod inventory;

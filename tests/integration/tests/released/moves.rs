@@ -106,7 +106,7 @@ pub(crate) async fn the_moved_group_resumes<S: Store>(backend: &Backend, manifes
     let running = checks::owns_the_recorded_orders(&node).await;
     node.shutdown().await.expect("shutdown failed");
     let outcome = running.await.expect("the task panicked");
-    outcome.expect("`run_shards` failed");
+    outcome.expect("`Sharding::run` failed");
     let missed = outcome_of_the_missed_run(&backend, FINISHED_MOVE.1).await;
     assert_eq!(missed, Some(RunOutcome::Skipped));
 }

@@ -50,6 +50,12 @@ pub(crate) trait Store: Sized {
     /// Returns the cursor after the first message, or `None` if the bus is not durable.
     fn cursor(&self) -> Option<Cursor>;
 
+    /// Rewrites the cursor in a loaded checkpoint as if this server had issued it, unless `load` has
+    /// done that.
+    async fn adopt_cursor(&self, _recording: &Recording, cursor: &str) -> String {
+        cursor.to_owned()
+    }
+
     /// Asserts that a restored backup is quarantined where required, and ends the quarantine early.
     async fn skip_quarantine(&self);
 }
@@ -79,6 +85,8 @@ pub(crate) struct Manifest {
     pub(crate) groups: BTreeMap<String, Vec<String>>,
     /// The inventory of the group `studio`, if the release has it and the replaced groups.
     pub(crate) studio: Option<Vec<String>>,
+    /// The inventory of the group `bank`, if the release has it.
+    pub(crate) bank: Option<Vec<String>>,
     pub(crate) recorded_at_micros: u64,
 }
 

@@ -9,7 +9,7 @@ use crate::inventory::{INTERRUPTED_MOVE, OFFICE};
 use crate::items::the_items_resume_under_their_controls;
 use crate::recording::{Manifest, Plant, Recording, Server, Store};
 use crate::schedule::{the_requests_apply, the_schedule_resumes};
-use crate::{checks, kept_rows, moves, schedule_set, shared_locks};
+use crate::{bank, checks, kept_rows, moves, schedule_set, shared_locks};
 
 /// Text in a position, a member's metadata, a history entry and a schedule's last run.
 const TEXTS: &[&str] = &["order 2", "192.0.2.7", "released it", "printer"];
@@ -32,6 +32,9 @@ const GROUP_DAMAGE: [(&str, &str); 5] = [
     ("doubt", "guess"),
     ("in_set", "is_row"),
 ];
+/// Changes to the prefix of a leader's report, and to the kind of a source.
+const BANK_DAMAGE: [(&str, &str); 2] =
+    [("coordinator:leader/", "coordinator:winner/"), ("\ttopic\t", "\tqueue\t")];
 
 /// Tests an upgrade, in which this build replaces all processes on the same store.
 pub(crate) async fn opens_in_place<S: Store>(release: &str) {
@@ -43,6 +46,7 @@ pub(crate) async fn opens_in_place<S: Store>(release: &str) {
     checks::everything_is_read_back(&backend, manifest).await;
     checks::the_depot_is_read_back(&backend, manifest).await;
     the_groups_continue(&store, &backend, &recording).await;
+    Box::pin(the_bank_continues(&store, &backend, &recording, Server::Same)).await;
     checks::the_holder_keeps_its_lease(&backend, manifest).await;
     checks::the_live_member_stays(&backend, manifest).await;
     work_continues(&store, &backend, manifest, Server::Same).await;
@@ -65,6 +69,7 @@ pub(crate) async fn opens_as_a_backup<S: Store>(release: &str) {
     checks::everything_is_read_back(&backend, manifest).await;
     checks::the_depot_is_read_back(&backend, manifest).await;
     the_groups_continue(&store, &backend, &recording).await;
+    Box::pin(the_bank_continues(&store, &backend, &recording, Server::Other)).await;
     work_continues(&store, &backend, manifest, Server::Other).await;
 }
 
@@ -90,6 +95,25 @@ async fn the_groups_continue<S: Store>(store: &S, backend: &Backend, recording: 
         Box::pin(moves::the_replacement_is_recognized(backend, recording)).await;
         Box::pin(moves::only_a_replacement_continues::<S>(backend, recording)).await;
     }
+}
+
+/// Checks the consumers and the failing leader, which releases before 0.1.7 don't have.
+async fn the_bank_continues<S: Store>(
+    store: &S,
+    backend: &Backend,
+    recording: &Recording,
+    server: Server,
+) {
+    if recording.manifest.bank.is_none() {
+        return;
+    }
+    bank::the_bank_is_read_back(backend, &recording.manifest).await;
+    bank::other_sources_are_refused::<S>(backend).await;
+    // After a restore, a cursor leads to a log reset, which `a_reader_resumes` checks.
+    if server == Server::Same {
+        bank::the_topic_consumers_resume(store, recording).await;
+    }
+    bank::the_table_consumers_resume(store, backend).await;
 }
 
 async fn work_continues<S: Store>(
@@ -137,7 +161,7 @@ pub(crate) async fn damaged_text_fails_the_checks<S: Store>(release: &str) {
         reasons.push(reversed);
     }
     let depot_reasons = damage_the_depot::<S>(&mut recording);
-    for (text, replacement) in GROUP_DAMAGE {
+    for (text, replacement) in GROUP_DAMAGE.into_iter().chain(BANK_DAMAGE) {
         recording.damage(text, replacement);
     }
     recording.damage("second event", "xxxxxx event");
@@ -154,6 +178,13 @@ pub(crate) async fn damaged_text_fails_the_checks<S: Store>(release: &str) {
     }
     if !recording.manifest.groups.is_empty() {
         Box::pin(the_damaged_groups_fail::<S>(backend, &recording)).await;
+    }
+    if recording.manifest.bank.is_some() {
+        let check = bank::the_bank_is_read_back(backend, &recording.manifest);
+        fails(&["the inventory differs", "leader of mailer/eu"], check).await;
+        if store.cursor().is_some() {
+            fails(&["the source was lost"], bank::other_sources_are_refused::<S>(backend)).await;
+        }
     }
     if let Some(cursor) = store.cursor() {
         let check = checks::a_reader_resumes(backend, cursor, Server::Same);

@@ -13,7 +13,7 @@ use coordinator_core::{
     Save, ShardId, Start, Swap, Swapped, Topic,
 };
 use coordinator_node::Node;
-use coordinator_postgres::{Cursors, Leases, PostgresBackend, PostgresConfig, Spill};
+use coordinator_postgres::{Cursors, PostgresBackend, PostgresConfig, Spill};
 use tokio::time::timeout;
 use tokio_postgres::Client;
 
@@ -45,7 +45,6 @@ const HELD_FOR: &str = "select extract(epoch from
 
 /// A schema written by the released version, loaded under a different name.
 struct Released {
-    leases: Leases,
     dump: Dump,
     /// The highest token for each key.
     tokens: BTreeMap<String, FencingToken>,
@@ -55,13 +54,8 @@ struct Released {
 
 impl Released {
     /// Loads the data as if it had just been written.
-    async fn load(leases: Leases) -> Option<Self> {
-        let data = match leases {
-            Leases::Advisory => ADVISORY,
-            Leases::Row => ROW,
-        };
+    async fn load(data: &str) -> Option<Self> {
         let mut released = Self {
-            leases,
             dump: Dump::load(data).await?,
             tokens: BTreeMap::new(),
             held_until: Instant::now(),
@@ -89,7 +83,7 @@ impl Released {
     }
 
     fn config(&self) -> PostgresConfig {
-        self.dump.config().leases(self.leases)
+        self.dump.config()
     }
 
     async fn connect(&self, change: fn(PostgresConfig) -> PostgresConfig) -> Backend {
@@ -318,12 +312,12 @@ async fn a_node_takes_over(released: &Released) {
     assert!(leadership.term().token > released.tokens["shop/election/leader"]);
     drop(leadership);
     node.shutdown().await.expect("shutdown failed");
-    running.await.expect("the task panicked").expect("`run_shards` failed");
+    running.await.expect("the task panicked").expect("`Sharding::run` failed");
 }
 
 /// Tests an upgrade in which all processes are replaced at the same time, on the same server.
-async fn opens_in_place(leases: Leases) {
-    let Some(released) = Released::load(leases).await else {
+async fn opens_in_place(data: &str) {
+    let Some(released) = Released::load(data).await else {
         return;
     };
     released.dump.adopt().await;
@@ -354,8 +348,8 @@ async fn opens_in_place(leases: Leases) {
 
 /// Tests a restore on a different server, which must grant nothing until the old leases have
 /// expired.
-async fn opens_as_a_backup(leases: Leases) {
-    let Some(released) = Released::load(leases).await else {
+async fn opens_as_a_backup(data: &str) {
+    let Some(released) = Released::load(data).await else {
         return;
     };
     // Without this, the backend may reject a log from another server.
@@ -383,20 +377,20 @@ async fn opens_as_a_backup(leases: Leases) {
 
 #[tokio::test]
 async fn advisory_lease_data_opens_in_place() {
-    opens_in_place(Leases::Advisory).await;
+    opens_in_place(ADVISORY).await;
 }
 
 #[tokio::test]
 async fn row_lease_data_opens_in_place() {
-    opens_in_place(Leases::Row).await;
+    opens_in_place(ROW).await;
 }
 
 #[tokio::test]
 async fn advisory_lease_data_opens_as_a_backup() {
-    opens_as_a_backup(Leases::Advisory).await;
+    opens_as_a_backup(ADVISORY).await;
 }
 
 #[tokio::test]
 async fn row_lease_data_opens_as_a_backup() {
-    opens_as_a_backup(Leases::Row).await;
+    opens_as_a_backup(ROW).await;
 }

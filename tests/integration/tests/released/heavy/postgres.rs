@@ -2,7 +2,7 @@
 
 use coordinator_core::Cursor;
 use coordinator_harness::{Schema, fresh_schema};
-use coordinator_integration::postgres::client;
+use coordinator_integration::postgres::{client, renamed_dump};
 use coordinator_postgres::PostgresConfig;
 use tokio_postgres::Client;
 use tokio_postgres::types::FromSql;
@@ -42,11 +42,7 @@ pub(crate) struct Dump {
 impl Dump {
     pub(crate) async fn load(dump: &str) -> Option<Self> {
         let schema = fresh_schema()?;
-        let name = schema.name();
-        let dump = dump
-            .replace("CREATE SCHEMA coordinator;", &format!("CREATE SCHEMA {name};"))
-            .replace("\"coordinator\"", &format!("\"{name}\""))
-            .replace("coordinator.", &format!("{name}."));
+        let dump = renamed_dump(dump, schema.name());
         // Use a separate session because the dump changes session settings.
         let loader = client(schema.url()).await;
         loader.batch_execute(&dump).await.expect("failed to load the dump");
@@ -133,6 +129,10 @@ impl Store for Postgres {
 
     fn cursor(&self) -> Option<Cursor> {
         Some(self.cursor.clone())
+    }
+
+    async fn adopt_cursor(&self, recording: &Recording, cursor: &str) -> String {
+        self.dump.adopt_cursor(&move_cursor(cursor, recording.age_micros)).await
     }
 
     async fn skip_quarantine(&self) {
