@@ -49,10 +49,10 @@ jobs:
         run: |
           docker run --rm -v "$PWD:/dist:ro" python:3.10-alpine sh -ec '
             pip install --no-index --find-links /dist coordinator-fleet coordinator-fleet-cli
-            coordinator exec --lock check -- python -c "import coordinator_fleet._native"'
+            coordinator exec --backend sqlite:/tmp/check.db --lock check -- python -c "import coordinator_fleet._native"'
           docker run --rm -v "$PWD:/dist:ro" -w /app node:20-alpine sh -ec '
             npm install --offline /dist/coordinator-fleet-[0-9]*.tgz /dist/coordinator-fleet-*-musl-*.tgz
-            npx coordinator exec --lock check -- node --require ./node_modules/coordinator-fleet-*-musl --eval 0'
+            npx coordinator exec --backend sqlite:/tmp/check.db --lock check -- node --require ./node_modules/coordinator-fleet-*-musl --eval 0'
       # Every job builds the same main npm package, so only one uploads it. `cargo xtask publish`
       # writes the checksums of the combined files.
       - if: inputs.flags == ''

@@ -18,7 +18,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The compatibility checks read past releases from git.
+          # The compatibility checks read the last release from git.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup

@@ -1,58 +1,70 @@
-//! `cargo xtask beside [REVISION]`: checks shared locks, wakeups and consumers in a fleet that includes a past release.
+//! `cargo xtask beside [DIRECTORY]`: checks fleets that mix this version with the last release.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 
 use crate::error::Error;
 use crate::packages::write;
 use crate::process::{self, cargo};
 use crate::released::sources;
 
-/// Versions 0.1.6 back to 0.1.2. Shared locks, wakeups or polling work differently in each.
-const RELEASES: [&str; 5] = ["c8108338", "cd0929e0", "ce084ac7", "0ddda720", "39d64bfd"];
-const CLIENT: &str = "src/bin/lease-client.rs";
-const CONSUMER: &str = "tests/integration/src/bin/consumer-client.rs";
-/// Releases before 0.1.6 have no table consumer.
-const TABLE_CONSUMER: &str = "coordinator-node/src/shards/batches.rs";
+/// The release doesn't have this program, so it is copied there.
+const FLEET_CLIENT: &str = "tests/integration/src/bin/fleet-client.rs";
+/// The release's programs, and the variables in which the tests expect their paths.
+const PROGRAMS: [(&str, &str); 5] = [
+    ("coordinator", "COORDINATOR_TEST_OLD_CLI"),
+    ("consumer-client", "COORDINATOR_TEST_OLD_CONSUMER"),
+    ("fleet-client", "COORDINATOR_TEST_OLD_FLEET"),
+    ("lease-client", "COORDINATOR_TEST_OLD_CLIENT"),
+    ("test-node", "COORDINATOR_TEST_OLD_NODE"),
+];
+/// The test binaries that use those programs, and the filters that select the tests.
+const TESTS: [(&str, &[&str]); 3] = [
+    ("features", &["upgrades::"]),
+    ("backends", &["wakeups::", "consumer_versions::", "bus_versions::", "bus::versions::"]),
+    ("commands", &["optional_stores::beside::", "cron::upgrade::"]),
+];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     match arguments {
-        [] if sources::has_history("fleets with past releases")? => {
-            RELEASES.into_iter().try_for_each(test_beside)
+        [] if sources::has_history("fleets with the last release")? => {
+            test_beside(&build_release()?)
         }
         [] => Ok(()),
-        [revision] => test_beside(revision),
-        _ => Err(Error::Usage("usage: cargo xtask beside [REVISION]".into())),
+        [directory] => {
+            test_beside(&path::absolute(directory).map_err(Error::io(format!("find {directory}")))?)
+        }
+        _ => Err(Error::Usage("usage: cargo xtask beside [DIRECTORY]".into())),
     }
 }
 
-fn test_beside(revision: &str) -> Result<(), Error> {
-    // As a part of the command's package, the client shares its build.
-    let client = fs::read_to_string(process::root().join("tests/integration").join(CLIENT));
-    let client = client.map_err(Error::io(format!("read {CLIENT}")))?;
-    write(&checkout(revision)?.join("coordinator-cli").join(CLIENT), &client)?;
-    let old = build_command(revision, "debug")?;
-    let mut wakeups =
-        cargo(["xtask", "test", "--test", "backends", "wakeups::", "--", "--nocapture"]);
-    process::run(wakeups.env("COORDINATOR_TEST_OLD_CLIENT", old.with_file_name("lease-client")))?;
-    let mut test = cargo(["xtask", "test", "--slow", "optional_stores"]);
-    process::run(test.env("COORDINATOR_TEST_OLD_CLI", old))?;
-    test_consumers(&checkout(revision)?)
+/// Runs the tests with the release's programs in `directory`.
+fn test_beside(directory: &Path) -> Result<(), Error> {
+    let programs = PROGRAMS.map(|(name, variable)| (variable, directory.join(name)));
+    if let Some((_, missing)) = programs.iter().find(|(_, program)| !program.is_file()) {
+        return Err(Error::Usage(format!(
+            "{} doesn't exist; omit the directory to build the release's programs",
+            missing.display()
+        )));
+    }
+    TESTS.into_iter().try_for_each(|(binary, filters)| {
+        let mut test = cargo(["xtask", "test", "--test", binary, "--"]);
+        process::run(test.args(filters).envs(programs.clone()))
+    })
 }
 
-/// Upgrades a fleet of consumers from the release in `directory`, and rolls it back.
-fn test_consumers(directory: &Path) -> Result<(), Error> {
-    if !directory.join(TABLE_CONSUMER).exists() {
-        return Ok(());
-    }
-    let consumer = fs::read_to_string(process::root().join(CONSUMER));
-    write(&directory.join(CONSUMER), &consumer.map_err(Error::io(format!("read {CONSUMER}")))?)?;
-    let target = directory.join("target");
-    let mut build = cargo(["build", "--locked", "--package=coordinator-integration"]);
-    build.args(["--bin=consumer-client", "--target-dir"]).arg(&target);
-    process::run(build.current_dir(directory))?;
-    let mut test = cargo(["xtask", "test", "--test", "backends", "consumer_versions::"]);
-    process::run(test.env("COORDINATOR_TEST_OLD_CONSUMER", target.join("debug/consumer-client")))
+/// Builds the release's programs, and returns their directory.
+fn build_release() -> Result<PathBuf, Error> {
+    let directory = checkout(sources::COMMIT)?;
+    let client = fs::read_to_string(process::root().join(FLEET_CLIENT));
+    let client = client.map_err(Error::io(format!("read {FLEET_CLIENT}")))?;
+    write(&directory.join(FLEET_CLIENT), &client)?;
+    let (target, mut build) = (directory.join("target"), cargo(["build", "--locked"]));
+    build.args(["--package=coordinator-cli", "--package=coordinator-integration"]);
+    build.args(PROGRAMS.map(|(name, _)| format!("--bin={name}")));
+    build.args(["--all-features", "--target-dir"]).arg(&target);
+    process::run(build.current_dir(&directory))?;
+    Ok(target.join("debug"))
 }
 
 /// Builds the command of a past revision with the `debug` or `release` profile, and returns its path.

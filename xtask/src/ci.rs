@@ -17,8 +17,7 @@ use crate::error::Error;
 use crate::provision::languages;
 use crate::report::Steps;
 use crate::{
-    bindings, docs, examples, features, hosts, process, released, script_lints, shared_build, sql,
-    test,
+    bindings, docs, examples, features, hosts, process, released, script_lints, shared_build, test,
 };
 
 /// The number of fresh seeds to simulate. Using a count instead of a time limit gives slow and fast
@@ -80,7 +79,7 @@ fn lints_only() -> Result<(), Error> {
 /// Runs the checks that compile nothing.
 fn static_checks(steps: &mut Steps) {
     steps.step("format", lints::format);
-    steps.step("generated SQL", || sql::run(&["--check".to_owned()]));
+    steps.step("baseline and upgrade steps", released::check_baseline);
     steps.step("Python and Node", || languages::if_available(|| Ok(())));
     steps.step("eslint", script_lints::eslint);
     steps.step("ruff", script_lints::ruff);
@@ -113,7 +112,7 @@ fn run_programs(steps: &mut Steps, totals: &mut test::Totals) {
     steps.step("background checks", || checks?.finish());
     steps.step("outside the workspace", || outside?.finish());
     // The released programs are frozen with 500 ms timeouts, so they need an idle machine.
-    steps.step("released programs", released::run_linked);
+    steps.step("released programs", released::run_for_ci);
     steps.step("every test in one tier", test::check_required_coverage);
 }
 
@@ -143,7 +142,7 @@ fn test_package(name: &str) -> Result<(), Error> {
 
 fn background_checks() -> Result<(), Error> {
     let mut steps = Steps::default();
-    steps.step("compile released programs", released::compile);
+    steps.step("compile released programs", released::compile_for_ci);
     // A release build would take longer than these seeds do.
     steps.step("simulation", || {
         process::run(process::built("debug", "sim").args(["--seeds", SIMULATED_SEEDS]))

@@ -25,10 +25,9 @@ pub(crate) fn build_libraries(directory: &Path) -> Result<(), Error> {
     process::run(document("--cfg docsrs -D warnings").env(OUTPUT, directory))
 }
 
-/// `cargo xtask api`: compares the public API against each release.
+/// `cargo xtask api`: compares the public API against the baseline.
 pub(crate) fn api(arguments: &[String]) -> Result<(), Error> {
-    // Old names are hidden from the documentation but still public.
-    let flags = "-Z unstable-options --output-format json --document-hidden-items";
+    let flags = "-Z unstable-options --output-format json";
     let output = process::target_dir().join("doc");
     let mut compare = if shared_build::is_selected() {
         // `cargo doc` would type-check every dependency again. For doctests, cargo points rustdoc at

@@ -85,11 +85,11 @@ pub(crate) fn start_a_project() -> Result<(), Error> {
     process::run(&mut cargo(project.path(), "test"))
 }
 
-/// Returns the dependency lines in the Markdown files, other than the recordings of past releases.
+/// Returns the dependency lines in the Markdown files.
 fn documented_lines(checkout: &Path) -> Result<Vec<String>, Error> {
     let mut git = Command::new("git");
     git.current_dir(checkout);
-    git.args(["ls-files", "*.md", ":!tests/released"]);
+    git.args(["ls-files", "*.md"]);
     let mut lines = Vec::new();
     for page in process::output(&mut git)?.lines() {
         lines.extend(dependency_lines(&read(&checkout.join(page))?).map(str::to_owned));

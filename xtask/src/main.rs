@@ -33,7 +33,6 @@ mod shared_build;
 mod sim;
 mod site;
 mod soak;
-mod sql;
 mod test;
 
 use std::env;
@@ -107,10 +106,10 @@ Usage: cargo xtask <command> [arguments]
                          Run node processes under random faults, then check for overlapping holders,
                          lost messages and leaks. Defaults to 30 minutes on Postgres
                            --beside PROGRAM  Run half of the nodes on another version
-  beside [REVISION]      Build a past release's command (default: 0.1.2 to 0.1.6), and check that its
-                         semaphores and read-write locks exclude this version's on every store, that
-                         each version wakes the other's waiters and observers, and that consumers
-                         apply every event once through an upgrade and a rollback
+  beside [DIRECTORY]     Build 0.1.7, and move a busy fleet from it to this version and back, one
+                         process at a time, on every store. Also check shared locks, wakeups and
+                         messages between the versions. DIRECTORY has the programs of an earlier
+                         build, such as target/beside/1e92390f/target/debug
   sim [ARGS]             Simulate fleets under faults, checking invariants at every step. Defaults to
                          2,000 fresh seeds. Prints commands that replay the run and any violation:
                            cargo xtask sim --seeds 200000 --first 5000 --jobs 4
@@ -129,9 +128,6 @@ Usage: cargo xtask <command> [arguments]
   fuzz [TARGET..]        Fuzz the parsers with libFuzzer, which requires a C++ compiler. The targets
                          are urls, crontabs, frames, records, exports and bridge
                            --seconds N       Run each target for this long [default: 600]
-  sql                    Generate the next Postgres migration from coordinator-postgres/sql/current
-                           --check           Fail if it is stale, or if a released migration changed
-                           --release         Freeze it, so that later changes start a new migration
   citations [ARGS]       List the files that implement and test each protocol rule and scenario
   platforms [PART..]     Run all of these parts, or only the named ones. All but `native` need Linux:
                            native            The quick start, SQLite tests and command on this host
@@ -142,10 +138,12 @@ Usage: cargo xtask <command> [arguments]
   site                   Build the manual and the API references in target/site/html, and check their
                          links. Requires Python 3.10+ and Node 20+, and installs mdBook
                            --check           Also test the site in Chromium, and save screenshots
-  api                    Check that no released public item was removed or changed
+  api                    Check that each break of the baseline's Rust API is listed in
+                         tests/released/breaks.txt
                            --added           List new public items
-                           --release NAME    Record them as release NAME
-  released               Type-check the released programs against the workspace, and run a few
+                           --record          Replace the snapshot, when you record a release
+  released               Check that each listed break has an upgrade step, then compile and run the last
+                         release's README, guide and example programs against the workspace
   packages               Outside the checkout, build the README's programs against a git dependency,
                          check each released program with only the features that it needs, and run
                          them all against the packaged crates
@@ -229,7 +227,6 @@ fn run(mut arguments: Vec<String>) -> Result<(), Error> {
         "sim" => sim::run(&arguments),
         "site" => site::run(&arguments),
         "soak" => soak::run(&arguments),
-        "sql" => sql::run(&arguments),
         "models" => models::run(&arguments),
         "mutants" => mutants::run(&arguments),
         "fuzz" => fuzz::run(&arguments),

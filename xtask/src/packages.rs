@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::examples::LIMIT;
 use crate::process::{self, cargo};
 use crate::provision::{Servers, Store};
-use crate::released::{self, Release, sources};
+use crate::released::{self, Manifest, sources};
 
 /// The published library crates.
 pub(crate) const CRATES: [&str; 10] = [
@@ -110,7 +110,7 @@ fn readme_from_git(outside: &Path, repository: &Path) -> Result<(), Error> {
     )
 }
 
-/// Builds and runs every release's programs against the packaged crates.
+/// Builds and runs the release's programs against the packaged crates.
 fn released_from_packages(outside: &Path) -> Result<(), Error> {
     if !sources::has_history("the released programs")? {
         return Ok(());
@@ -119,29 +119,27 @@ fn released_from_packages(outside: &Path) -> Result<(), Error> {
     process::run(package().arg("--no-verify"))?;
     let patches = CRATES.iter().map(|name| unpack(name, outside));
     let patches = patches.collect::<Result<Vec<_>, _>>()?;
-    let project = outside.join(sources::RELEASES);
-    sources::restore_rust(&project)?;
+    let project = outside.join("released");
+    sources::restore(&project)?;
     copy_lock_file(&project)?;
-    let releases = Release::all(&project)?;
-    check_separately(&releases, &patches)?;
-    released::run(&build_together(&project, &releases, &patches)?, outside)
+    let manifest = Manifest::read(project)?;
+    check_separately(&manifest, &patches)?;
+    released::run_built(build_together(&manifest, &patches)?, outside)
 }
 
 /// Type-checks each program with only the crates and features that it needs. In a shared build, one
 /// program's features would hide that the libraries don't compile with another's.
-fn check_separately(releases: &[Release], patches: &[String]) -> Result<(), Error> {
+fn check_separately(manifest: &Manifest, patches: &[String]) -> Result<(), Error> {
     let mut failed = Vec::new();
-    for release in releases {
-        for (features, programs) in release.programs_by_features() {
-            let mut check = cargo_in(&release.directory, "check");
-            check.args(patches).arg(enable(features));
-            for program in &programs {
-                let kind = if program.is_library { "example" } else { "bin" };
-                check.arg(format!("--{kind}={}", program.name));
-            }
-            if process::run(&mut check).is_err() {
-                failed.extend(programs.iter().map(|it| it.name));
-            }
+    for (features, programs) in manifest.programs_by_features() {
+        let mut check = cargo_in(&manifest.directory, "check");
+        check.args(patches).arg(enable(features));
+        for program in &programs {
+            let kind = if program.is_library { "example" } else { "bin" };
+            check.arg(format!("--{kind}={}", program.name));
+        }
+        if process::run(&mut check).is_err() {
+            failed.extend(programs.iter().map(|it| it.name));
         }
     }
     if failed.is_empty() {
@@ -154,14 +152,9 @@ fn check_separately(releases: &[Release], patches: &[String]) -> Result<(), Erro
 }
 
 /// Links all programs in one build, because generating code for each set of features would be slow.
-fn build_together(
-    project: &Path,
-    releases: &[Release],
-    patches: &[String],
-) -> Result<Vec<Artifact>, Error> {
-    let (mut build, mut features) = (cargo_in(project, "build"), BTreeSet::new());
-    let programs = releases.iter().flat_map(Release::programs);
-    for program in programs.filter(|it| !it.is_library) {
+fn build_together(manifest: &Manifest, patches: &[String]) -> Result<Vec<Artifact>, Error> {
+    let (mut build, mut features) = (cargo_in(&manifest.directory, "build"), BTreeSet::new());
+    for program in manifest.programs().filter(|it| !it.is_library) {
         // With `--bins`, cargo would silently skip a program that lacks a feature.
         build.arg(format!("--bin={}", program.name));
         features.extend(program.features);

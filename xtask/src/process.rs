@@ -175,20 +175,37 @@ pub(crate) fn run_for(command: &mut Command, limit: Duration) -> Result<(), Erro
 /// Runs a program until it prints a line containing `text`, then kills it.
 pub(crate) fn run_until_it_prints(
     command: &mut Command,
-    text: &'static str,
+    text: &str,
     limit: Duration,
 ) -> Result<(), Error> {
-    announce(command);
-    let mut child = spawn(command.stdout(Stdio::piped()))?;
+    run_until_one_prints(std::slice::from_mut(command), text, limit)
+}
+
+/// Runs programs until one of them prints a line containing `text`, then kills them all.
+pub(crate) fn run_until_one_prints(
+    commands: &mut [Command],
+    text: &str,
+    limit: Duration,
+) -> Result<(), Error> {
     let (sender, found) = mpsc::channel();
-    if let Some(output) = child.stdout.take() {
-        let mut lines = BufReader::new(output).lines().map_while(Result::ok);
-        thread::spawn(move || sender.send(lines.find(|line| line.contains(text))));
-    }
-    let found = found.recv_timeout(limit).ok().flatten();
-    end(&mut child, command)?;
-    let missing = || Error::Unexpected(format!("`{}` did not print `{text}`", line(command)));
-    println!("{}", found.ok_or_else(missing)?);
+    let mut children = Vec::new();
+    let started: Result<(), Error> = commands.iter_mut().try_for_each(|command| {
+        announce(command);
+        let mut child = spawn(command.stdout(Stdio::piped()))?;
+        if let Some(output) = child.stdout.take() {
+            let mut lines = BufReader::new(output).lines().map_while(Result::ok);
+            let (sender, text) = (sender.clone(), text.to_owned());
+            thread::spawn(move || lines.find(|it| it.contains(&text)).map(|it| sender.send(it)));
+        }
+        children.push(child);
+        Ok(())
+    });
+    drop(sender);
+    let found = started.map(|()| found.recv_timeout(limit).ok());
+    children.iter_mut().zip(&*commands).try_for_each(|(child, command)| end(child, command))?;
+    let program = commands.first().map(line).unwrap_or_default();
+    let missing = || Error::Unexpected(format!("`{program}` did not print `{text}`"));
+    println!("{}", found?.ok_or_else(missing)?);
     Ok(())
 }
 

@@ -8,8 +8,9 @@ use nix::sys::signal::Signal;
 use crate::exit_codes::fact;
 use crate::facts::Facts;
 use crate::fleet::{Fleet, lines_until, signal};
+use crate::job_names::add_names;
 
-/// A job's name identifies its stored history, so default names must never change.
+/// A job's name identifies its stored history, so `--check` must suggest the one that 0.1.7 used.
 const FILES: &[&str] = &[
     "*/5 * * * * ./sync.sh",
     "0 3 * JAN MON-FRI /usr/bin/backup --all > /dev/null",
@@ -50,19 +51,20 @@ const JOB: &str = r#"
 SHELL=./shell
 HOME=work
 SPACED = " $a "
-* * * * * * echo "shell: $0"; echo "variable: [$SPACED]"; echo "directory: ${PWD##*/}"; sed 's/^/stdin: /'; echo end of report; exec sleep 600%one%two
+# coordinator: name=report
+* * * * * * * echo "shell: $0"; echo "variable: [$SPACED]"; echo "directory: ${PWD##*/}"; sed 's/^/stdin: /'; echo end of report; exec sleep 600%one%two
 "#;
 
 pub(crate) async fn observe(fleet: &Fleet) -> Facts {
     let write = |text: &[u8]| fs::write(fleet.home().join("crontab"), text).unwrap();
     let mut facts = Facts::new();
     for text in FILES {
-        write(text.as_bytes());
-        facts.extend(check(fleet, &format!("{text:?}")).await);
+        facts.extend(check(fleet, &format!("{text:?}"), text, |text| text.into()).await);
     }
-    let utf16 = "\u{feff}@daily ./sync.sh".encode_utf16();
-    write(&utf16.flat_map(u16::to_le_bytes).collect::<Vec<_>>());
-    facts.extend(check(fleet, "UTF-16").await);
+    let utf16 = |text: &str| -> Vec<u8> {
+        format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+    };
+    facts.extend(check(fleet, "UTF-16", "@daily ./sync.sh", utf16).await);
     for line in COMMANDS {
         facts.insert(fact(line, fleet.run(line).await.status));
     }
@@ -73,7 +75,8 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
     write(JOB.as_bytes());
     let mut cron = fleet.command("cron --ttl 30s crontab").spawn().unwrap();
     let mut report = lines_until(cron.stdout.as_mut(), "end of report").await;
-    let added = "* * * * * * echo a line added before SIGHUP; exec sleep 600";
+    let added =
+        "# coordinator: name=added\n* * * * * * * echo a line added before SIGHUP; exec sleep 600";
     write([JOB, added].concat().as_bytes());
     signal(&cron, Signal::SIGHUP);
     report.extend(lines_until(cron.stdout.as_mut(), "SIGHUP").await);
@@ -82,10 +85,15 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
     facts
 }
 
-/// Returns the exit code of `cron --check`, and the names that it lists.
-async fn check(fleet: &Fleet, file: &str) -> Vec<String> {
-    let output = fleet.run("cron --check crontab").await;
-    let table = String::from_utf8(output.stdout).unwrap();
+/// Returns the exit code of `cron --check`, and the names that it lists once the missing ones are added.
+async fn check(fleet: &Fleet, file: &str, text: &str, encode: fn(&str) -> Vec<u8>) -> Vec<String> {
+    let run = async |text: &str| {
+        fs::write(fleet.home().join("crontab"), encode(text)).unwrap();
+        fleet.run("cron --check crontab").await
+    };
+    let output = run(text).await;
+    let named = add_names(text, &String::from_utf8_lossy(&output.stderr));
+    let table = String::from_utf8(run(&named).await.stdout).unwrap();
     let names = table.lines().skip(1).filter_map(|row| row.split(' ').next());
     names
         .map(|name| format!("{file} defines {name}"))

@@ -43,7 +43,7 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
 async fn outputs() -> Facts {
     let fleet = &Fleet::new();
     fs::write(fleet.home().join("report"), REPORT).unwrap();
-    let crontab = "# coordinator: name=job\n* * * * * * sh report";
+    let crontab = "# coordinator: name=job\n* * * * * * * sh report";
     fs::write(fleet.home().join("crontab"), crontab).unwrap();
     let mut cron = fleet.command("cron --ttl 30s --member i crontab");
     let cron = cron.spawn().unwrap();
@@ -94,8 +94,12 @@ async fn inputs(fleet: &Fleet) -> Facts {
     };
     run(Some(("COORDINATOR_URL", "sqlite:named.db"))).await;
     run(Some(("XDG_STATE_HOME", home.join("state").to_str().unwrap()))).await;
-    let quiet = String::from_utf8(run(None).await).unwrap();
-    let verbose = String::from_utf8(run(Some(("COORDINATOR_LOG", "debug"))).await).unwrap();
+    run(None).await;
+    let logs = async |filter| {
+        let mut command = fleet.command("exec --ttl 30s --quiet --elect inputs -- true");
+        let output = with_timeout("exec", command.env("COORDINATOR_LOG", filter).output()).await;
+        String::from_utf8(output.unwrap().stderr).unwrap().contains("leader")
+    };
     let file = |path| home.join(path).is_file();
     let locks = async |options| fleet.stdout(&format!("locks --json {options}")).await;
     let _holder = fleet.started("--lock grouped").await;
@@ -109,10 +113,7 @@ async fn inputs(fleet: &Fleet) -> Facts {
             file(".local/state/coordinator/coordinator.db"),
             "the default store falls back to $HOME/.local/state/coordinator/coordinator.db",
         ),
-        (
-            !quiet.contains("coordinator.db") && verbose.contains("coordinator.db"),
-            "COORDINATOR_LOG sets the log level",
-        ),
+        (!logs("").await && logs("debug").await, "COORDINATOR_LOG sets the log level"),
         (locks("--group shop").await.contains("grouped"), "COORDINATOR_GROUP names the group"),
         (!locks("--group other").await.contains("grouped"), "--group overrides COORDINATOR_GROUP"),
         (

@@ -1,60 +1,51 @@
-//! Reads and writes the recorded behavior of past releases. Each release has a file for each area
-//! of the CLI that it extended, with one fact per line.
+//! Compares the CLI's behavior with the baseline, which has a file for each aspect with one fact
+//! per line.
 
 use std::collections::BTreeSet;
-use std::env;
-use std::fs::{self, File};
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::{env, fs};
 
-/// Set this environment variable to a release name to record the facts that are new in that release.
-/// Existing files are never overwritten.
+/// Set this environment variable to replace the snapshot with the observed facts.
 const RECORD: &str = "COORDINATOR_TEST_RECORD_CLI";
 
 pub(crate) type Facts = BTreeSet<String>;
 
-/// Fails unless `observed` contains all the facts recorded for earlier releases.
+/// Fails unless `breaks.txt` lists exactly the recorded facts that `observed` lacks.
 pub(crate) fn check(aspect: &str, observed: &Facts) {
-    if let Some(release) = env::var_os(RECORD) {
-        record(&releases().join(release).join("cli"), aspect, observed);
+    if env::var_os(RECORD).is_some() {
+        let text: String = observed.iter().flat_map(|fact| [fact, "\n"]).collect();
+        fs::write(baseline().join(file(aspect)), text).unwrap();
     }
-    let missing = missing(aspect, observed);
-    assert!(
-        missing.is_empty(),
-        "these facts in tests/released/*/cli/{aspect}.txt no longer hold:\n{}",
-        missing.join("\n")
-    );
+    let report = report(aspect, observed, &read("breaks.txt"));
+    assert!(report.is_empty(), "{}", report.join("\n"));
 }
 
-fn record(folder: &Path, aspect: &str, observed: &Facts) {
-    let added = observed - &recorded(aspect);
-    if added.is_empty() {
-        return;
-    }
-    fs::create_dir_all(folder).unwrap();
-    let mut file = File::create_new(folder.join(format!("{aspect}.txt"))).unwrap();
-    for fact in added {
-        writeln!(file, "{fact}").unwrap();
-    }
-}
-
-/// Returns the recorded facts that are missing from `observed`.
+/// Returns the recorded facts that `observed` lacks, other than those in `breaks.txt`.
 pub(crate) fn missing(aspect: &str, observed: &Facts) -> Vec<String> {
-    let recorded = recorded(aspect);
-    assert!(!recorded.is_empty(), "no release has recorded {aspect}");
-    recorded.difference(observed).cloned().collect()
+    let listed = listed(aspect, &read("breaks.txt"));
+    (&recorded(aspect) - observed).difference(&listed).cloned().collect()
+}
+
+fn report(aspect: &str, observed: &Facts, breaks: &str) -> Vec<String> {
+    let (broken, listed) = (&recorded(aspect) - observed, listed(aspect, breaks));
+    let mut report = Vec::new();
+    for (facts, advice) in [
+        (&broken - &listed, "undo these breaks, or add them to tests/released/breaks.txt:"),
+        (&listed - &broken, "delete these stale entries from tests/released/breaks.txt:"),
+    ] {
+        report.extend((!facts.is_empty()).then(|| advice.to_owned()));
+        report.extend(facts.iter().map(|fact| format!("{}: {fact}", file(aspect))));
+    }
+    report
 }
 
 fn recorded(aspect: &str) -> Facts {
-    let mut recorded = Facts::new();
-    for release in releases().read_dir().unwrap() {
-        let file = release.unwrap().path().join(format!("cli/{aspect}.txt"));
-        if file.exists() {
-            let text = fs::read_to_string(file).unwrap();
-            recorded.extend(text.lines().map(str::to_owned));
-        }
-    }
-    recorded
+    read(&file(aspect)).lines().map(str::to_owned).collect()
+}
+
+fn listed(aspect: &str, breaks: &str) -> Facts {
+    let prefix = format!("{}: ", file(aspect));
+    breaks.lines().filter_map(|line| line.strip_prefix(&prefix)).map(str::to_owned).collect()
 }
 
 /// Returns the statements that are true.
@@ -63,6 +54,29 @@ pub(crate) fn holding(statements: impl IntoIterator<Item = (bool, impl AsRef<str
     facts.map(|(_, fact)| fact.as_ref().to_owned()).collect()
 }
 
-fn releases() -> PathBuf {
+fn file(aspect: &str) -> String {
+    format!("cli/{aspect}.txt")
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(baseline().join(path)).unwrap()
+}
+
+fn baseline() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/released")
+}
+
+#[test]
+fn a_break_must_be_listed_for_as_long_as_it_exists() {
+    let mut observed = recorded("usage");
+    observed.insert("coordinator added".into());
+    assert!(report("usage", &observed, "").is_empty());
+
+    assert!(observed.remove("coordinator status"));
+    let entry = "cli/usage.txt: coordinator status";
+    assert_eq!(report("usage", &observed, "")[1..], [entry]);
+    assert!(report("usage", &observed, entry).is_empty());
+
+    let stale = report("usage", &recorded("usage"), entry);
+    assert!(stale[0].contains("stale") && stale[1..] == [entry], "{stale:?}");
 }

@@ -1,8 +1,9 @@
-//! JSON output and metrics for failing items and shards, and the checkpoints of removed items.
+//! JSON output and metrics for failing leaders, items and shards, and the checkpoints of removed items.
 
 use std::fs;
 use std::time::Duration;
 
+use coordinator_node::__private::run_restartable;
 use coordinator_node::{Node, ShardConfig};
 
 use crate::facts::Facts;
@@ -26,11 +27,15 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
     };
     poll("status", &[r#""kind":"moved""#], fail).await;
     removed_items(fleet, &mut transcript).await;
+    // The Python and Node packages run their elections like this.
+    let election = node.election("mailer");
+    run_restartable(&election, async |_| Err("offline".into())).await.unwrap_err();
+    fleet.until("status --json", &[r#""election":"mailer""#]).await;
 
     let error = [r#""error":"#];
     transcript.json_with("items", "feeds", &error).await;
     transcript.json_with("shards", "meters", &error).await;
-    transcript.overview(&["failures", "keyspaces"]).await;
+    transcript.overview(&["failing_leaders", "failures", "keyspaces"]).await;
     // History is written in the background.
     transcript.json_with("history", "feeds", &["broken"]).await;
     let server = Server::start(fleet).await;

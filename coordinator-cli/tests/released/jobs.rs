@@ -31,7 +31,7 @@ async fn crontab(fleet: &Fleet) -> Facts {
          {RARELY} echo started; exec sleep 600\n"
     );
     let write = |text: &str| fs::write(fleet.home().join("crontab"), text).unwrap();
-    write(&format!("{kept}{RARELY} ./deleted.sh\n"));
+    write(&format!("{kept}# coordinator: name=deleted.sh-13dbee4c\n{RARELY} ./deleted.sh\n"));
     let options = format!("--ttl 30s --member cron --watch --listen 0 --on-failure '{ALERT}'");
     let mut cron = fleet.command(&format!("cron {options} crontab"));
     let mut cron = cron.spawn().unwrap();

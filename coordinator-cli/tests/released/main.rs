@@ -1,8 +1,8 @@
-//! Checks that the CLI stays backward compatible with every release.
+//! Checks that the CLI stays backward compatible with the last release.
 //!
 //! Each module collects facts about one aspect of the binary's behavior, and checks that they
-//! include every fact recorded in `tests/released/*/cli`. `tests/released/README.md` explains how
-//! to record a release.
+//! include every fact recorded in `tests/released/cli`. `tests/released/README.md` explains how
+//! to record a deliberate break.
 //!
 //! Additions and reworded help text are allowed. To check or record a different binary, set
 //! `COORDINATOR_TEST_CLI` to its absolute path.
@@ -23,11 +23,11 @@
 //! | `*-urls.txt` | URL schemes, parameters and sources of credentials | Connecting to SQLite, Postgres and Redis, or to a stub for MySQL, Kubernetes, TLS, Unix sockets, Sentinel and Cluster |
 //! | `library-metrics.txt` | The names, types and labels of a node's metrics | The linked library, regardless of `COORDINATOR_TEST_CLI` |
 //!
-//! The recordings don't cover table layouts, messages, the values of the library's metric labels,
-//! proxy variables or `doctor`'s checks for stores other than SQLite. Nor do they cover output that
-//! takes an outage, data loss, a long wait or an older member: `unconfirmed`, `overdue`, `unknown`,
+//! The snapshot doesn't cover table layouts, messages, the values of the library's metric labels,
+//! proxy variables or `doctor`'s checks for stores other than SQLite. Nor does it cover output that
+//! takes an outage, data loss or a long wait: `unconfirmed`, `overdue`, `unknown`,
 //! failures of kind `list`, quarantine causes other than `empty` and `restored`, an export's
-//! `omitted` records, and the contents of the `*error` and `*ignored_by` fields of controls and the
+//! `omitted` records, and the contents of the `*error` fields of controls and the
 //! group's state.
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test helpers may panic")]
@@ -41,6 +41,8 @@ mod exit_codes;
 mod facts;
 mod failures;
 mod fleet;
+#[path = "../support/job_names.rs"]
+mod job_names;
 mod jobs;
 mod json;
 mod library_metrics;
@@ -209,7 +211,7 @@ async fn a_renamed_flag_and_a_changed_default_are_detected() {
 }
 
 #[tokio::test]
-async fn a_renamed_field_and_a_changed_exit_code_of_0_1_3_are_detected() {
+async fn a_renamed_field_and_a_changed_exit_code_are_detected() {
     let fleet = Fleet::wrapped(
         r#"case "$*" in
             "store --json") "$REAL" "$@" | sed s/seconds_left/remaining/ ;;
@@ -224,7 +226,7 @@ async fn a_renamed_field_and_a_changed_exit_code_of_0_1_3_are_detected() {
 }
 
 #[tokio::test]
-async fn a_changed_result_and_a_removed_flag_of_0_1_4_are_detected() {
+async fn a_changed_result_and_a_removed_flag_are_detected() {
     let fleet = Fleet::wrapped(
         r#"case "$*" in
             "move --dry-run "*) "$REAL" "$@" | sed s/movable/ready/ ;;
@@ -242,7 +244,7 @@ async fn a_changed_result_and_a_removed_flag_of_0_1_4_are_detected() {
 }
 
 #[tokio::test]
-async fn a_renamed_value_of_0_1_5_is_detected() {
+async fn a_renamed_value_is_detected() {
     let fleet = Fleet::wrapped(
         r#"case "$*" in
             "status --json") "$REAL" "$@" | sed 's/"kind":"invalid"/"kind":"broken"/' ;;

@@ -170,7 +170,17 @@ pub(crate) async fn checkpoints(fleet: &Fleet) -> Facts {
     transcript.json("resize", "idle --count 2 --from-beginning").await;
     transcript.json("checkpoint reset", "--all idle --to 7").await;
     transcript.json("checkpoint reset", "idle/0").await;
-    transcript.run(&["checkpoint reset orders/0 --live"]).await;
+    transcript
+        .run(&[
+            "checkpoint reset orders/0 --live",
+            "checkpoint reset idle/1 --if-at 6 --to 8",
+            "checkpoint reset idle/1 --if-at 7 --to 8",
+            "checkpoint reset --all idle --if-at 7",
+            "checkpoint forget-source idle",
+            "checkpoint forget-source no-such-keyspace",
+        ])
+        .await;
+    transcript.json("checkpoint forget-source", "idle").await;
     transcript.run(SEEDS).await;
     transcript.json("checkpoint reset --new-item", "tenants/initech --to 7").await;
     transcript.finish()

@@ -1,12 +1,13 @@
 //! Reads the current API from rustdoc's JSON output and the crate manifests.
 
+use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use crate::api::{self, Api};
-use crate::diff::trait_path;
+use crate::api::{Api, normalized, trait_path};
+use crate::read;
 
 /// Items to omit: compiler-dependent traits, and methods already implied by their `impl` line.
 const NOISE: [&str; 13] = [
@@ -27,8 +28,9 @@ const NOISE: [&str; 13] = [
 
 /// Returns the API of every `coordinator-*` library in the repository root.
 pub(crate) fn api(root: &Path, documentation: &Path) -> Result<Api> {
-    let mut api = Api::default();
-    for folder in crate::folders(root)? {
+    let mut api = Api::new();
+    for entry in fs::read_dir(root).context("cannot list the workspace")? {
+        let folder = entry?.path();
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
         if !name.starts_with("coordinator-") || !folder.join("src/lib.rs").exists() {
             continue;
@@ -38,25 +40,25 @@ pub(crate) fn api(root: &Path, documentation: &Path) -> Result<Api> {
             let hint = "the version of `public-api` must match this toolchain";
             format!("cannot read {}: {hint}", json.display())
         })?;
-        let manifest = api::read(&folder.join("Cargo.toml"))?;
+        let manifest = read(&folder.join("Cargo.toml"))?;
         let features = features(&manifest).map(|feature| format!("feature {name}/{feature}"));
-        api.items.extend(features);
+        api.extend(features);
     }
     Ok(api)
 }
 
 fn add_items(api: &mut Api, json: &Path) -> Result<()> {
     let items = public_api::Builder::from_rustdoc_json(json).omit_blanket_impls(true);
-    let documentation: Value = serde_json::from_str(&api::read(json)?)?;
+    let documentation: Value = serde_json::from_str(&read(json)?)?;
     for item in items.build()?.items() {
         let line = item.to_string();
         if let Some(path) = trait_path(&line) {
             let names = required(&documentation["index"], &item.id().0.to_string())?;
-            let paths = names.iter().map(|name| format!("{path}::{name}"));
-            api.required.extend(paths);
+            let paths = names.iter().map(|name| format!("required {path}::{name}"));
+            api.extend(paths);
         }
         if !NOISE.iter().any(|noise| line.contains(noise)) {
-            api.items.insert(line);
+            api.insert(normalized(&line));
         }
     }
     Ok(())

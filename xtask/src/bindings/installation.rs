@@ -8,7 +8,7 @@ use super::build::Profile;
 use super::tools::{DEFAULT_PYTHON, Venv, npm, source};
 use crate::error::Error;
 use crate::process;
-use crate::released::sources::{self, RELEASES, copy};
+use crate::released::sources::{self, BASELINE, copy};
 
 /// The variable that holds the path of the Rust member.
 pub(super) const MEMBER: &str = "COORDINATOR_TEST_MEMBER";
@@ -47,23 +47,14 @@ impl Installation {
         self.copy(directory, &[""])
     }
 
-    /// Copies the `python` or `node` recording of every release that has one, and adds that release's
-    /// README and examples from git.
-    pub(super) fn copy_recordings(&self, package: &str) -> Result<(), Error> {
-        let has_history = sources::has_history(&format!("the released {package} programs"))?;
-        for release in sources::releases()? {
-            let path = format!("{RELEASES}/{release}/{package}");
-            let (from, to) = (process::root().join(&path), self.folder.path().join(&path));
-            if !from.is_dir() {
-                continue;
-            }
-            copy(&from, &to).map_err(Error::io(format!("copy {path}")))?;
-            if has_history {
-                let tree = format!("{release}:bindings/{package}");
-                sources::extract(&tree, &["README.md", "examples"], &to)?;
-            }
+    /// Copies the baseline, and adds the release's programs if git has them.
+    pub(super) fn copy_baseline(&self) -> Result<(), Error> {
+        let to = self.folder.path().join(BASELINE);
+        if sources::has_history("the released programs")? {
+            sources::restore(&to)
+        } else {
+            sources::copy_baseline(&to)
         }
-        Ok(())
     }
 
     pub(super) fn install_wheel(&self) -> Result<Venv, Error> {

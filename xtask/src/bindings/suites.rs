@@ -128,7 +128,7 @@ impl Suite {
 fn install_python(installation: &Installation) -> Result<Command, Error> {
     let entries = ["pyproject.toml", "README.md", "examples", "tests"];
     let project = installation.copy("python", &entries)?;
-    installation.copy_recordings("python")?;
+    installation.copy_baseline()?;
     installation.copy_all(MANUAL)?;
     let venv = installation.install_wheel()?;
     process::run(&mut venv.install(&["--no-compile", "--requirement", REQUIREMENTS]))?;
@@ -140,7 +140,7 @@ fn install_python(installation: &Installation) -> Result<Command, Error> {
 fn install_node(installation: &Installation) -> Result<Command, Error> {
     let entries = ["package.json", "package-lock.json", "README.md", "examples", "test"];
     let project = installation.copy("node", &entries)?;
-    installation.copy_recordings("node")?;
+    installation.copy_baseline()?;
     installation.copy_all(MANUAL)?;
     // Under its own name, the project would resolve imports of the package to itself.
     process::run(&mut npm(&project, &["pkg", "set", "name=tests"]))?;

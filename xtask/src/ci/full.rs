@@ -168,7 +168,7 @@ fn behind_pgpool(steps: &mut Steps) {
 }
 
 fn beside_a_release(steps: &mut Steps) {
-    steps.step("beside a past release", || beside::run(&[]));
+    steps.step("beside the last release", || beside::run(&[]));
 }
 
 fn on_other_platforms(steps: &mut Steps) {

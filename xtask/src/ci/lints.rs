@@ -1,11 +1,11 @@
 //! Runs rustfmt and Clippy on the workspace and on the crates outside it.
 
-use std::fs;
 use std::process::Command;
 
 use crate::error::Error;
 use crate::fuzz;
 use crate::process::{self, cargo};
+use crate::released::sources::COMMIT;
 
 /// The benchmarks' third-party clients, which are outside the workspace.
 const PEERS: [&str; 2] = ["--manifest-path", "tests/peers/Cargo.toml"];
@@ -41,7 +41,7 @@ pub(super) fn clippy_on_other_crates() -> Result<(), Error> {
 fn unless_released(sources: &[&str], lint: fn() -> Result<(), Error>) -> Result<(), Error> {
     if is_released(sources) {
         let directory = sources[0];
-        println!("{directory} is unchanged since a release; `ci --full lints` checks it");
+        println!("{directory} is unchanged since the last release; `ci --full lints` checks it");
         return Ok(());
     }
     lint()
@@ -63,15 +63,10 @@ pub(super) fn clippy_on_fuzzer() -> Result<(), Error> {
     process::run(fuzz::cargo_for_fuzzing("clippy").args(DENY_WARNINGS))
 }
 
-/// Returns whether git confirms that `sources` are the same as in a recorded release. Lock files
-/// don't count, because every new version changes them.
+/// Returns whether git confirms that `sources` are the same as in the last release. Lock files don't
+/// count, because every new version changes them.
 fn is_released(sources: &[&str]) -> bool {
-    let releases = fs::read_dir(process::root().join("tests/released"));
-    let mut releases = releases.into_iter().flatten().flatten();
-    releases.any(|release| {
-        let mut git = Command::new("git");
-        git.current_dir(process::root()).args(["diff", "--quiet"]);
-        git.arg(release.file_name()).args(["--", ":!*Cargo.lock"]).args(sources);
-        release.path().is_dir() && git.output().is_ok_and(|it| it.status.success())
-    })
+    let mut git = Command::new("git");
+    git.current_dir(process::root()).args(["diff", "--quiet", COMMIT, "--", ":!*Cargo.lock"]);
+    git.args(sources).output().is_ok_and(|it| it.status.success())
 }

@@ -14,7 +14,7 @@ pub(super) fn run(platform: &Platform) -> Result<(), Error> {
     let executable = &built.first().ok_or_else(missing)?.executable;
 
     let directory = platform::scratch("command")?;
-    packages::write(&directory.join("crontab"), "@daily true\n")?;
+    packages::write(&directory.join("crontab"), "# coordinator: name=sync\n@every 1h true\n")?;
     let run =
         |line, succeeds, text| expect(platform, executable, &directory, line, (succeeds, text));
     run("migrate", true, "")?;
@@ -24,7 +24,7 @@ pub(super) fn run(platform: &Platform) -> Result<(), Error> {
         run("cron crontab", false, "`cron` requires Unix")
     } else {
         run("exec --lock job -- env", true, "COORDINATOR_TOKEN=")?;
-        run("cron --check crontab", true, "true")
+        run("cron --check crontab", true, "sync")
     }
 }
 

@@ -1,7 +1,7 @@
 //! Compiles the released programs against the libraries that the tests have already built.
 //!
-//! Cargo would first rebuild every dependency with the features that the releases' manifests ask for,
-//! which takes several times longer than the programs themselves. This module reads the manifests and
+//! Cargo would first rebuild every dependency with the features that the baseline's manifest asks for,
+//! which takes several times longer than the programs themselves. This module reads the manifest and
 //! calls rustc directly. `cargo xtask packages` builds them with cargo, as a user would.
 
 use std::collections::BTreeMap;
@@ -9,13 +9,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-use super::manifest::{Program, Release};
-use super::{coverage, sources};
-use crate::artifacts::{self, Artifact};
+use super::guides::{self, Guide};
+use super::manifest::{Manifest, Program};
+use super::run::Scenario;
+use super::sources;
+use crate::artifacts;
 use crate::error::Error;
+use crate::packages::write;
 use crate::{process, shared_build};
 
-/// The library that a release's examples share. It is a separate package, so that the programs that
+/// The library that the examples share. It is a separate package, so that the programs that
 /// don't use it don't get its stores.
 const SUPPORT: &str = "coordinator-examples";
 
@@ -32,59 +35,83 @@ fn library_list() -> PathBuf {
     process::target_dir().join("libraries.txt")
 }
 
+/// Selects the programs to link and run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    All,
+    /// Omits those that are identical in the checkout, because CI already runs them there.
+    Changed,
+}
+
 /// Type-checks every program, and links those that [`linked`] returns.
-pub(crate) fn all() -> Result<(), Error> {
-    if !sources::has_history("the released programs")? {
-        return Ok(());
+pub(super) fn all(scope: Scope) -> Result<(), Error> {
+    sources::restore(&workspace())?;
+    let manifest = Manifest::read(workspace())?;
+    if let Some(path) = manifest.unlisted().first() {
+        let (baseline, path) = (sources::BASELINE, path.display());
+        return Err(Error::Unexpected(format!("{baseline}/Cargo.toml doesn't list {path}")));
     }
-    sources::restore_rust(&workspace())?;
-    let releases = Release::all(&workspace())?;
-    coverage::check(&releases)?;
-    let compiler = Compiler::new()?;
-    let (mut count, mut failed) = (0, Vec::new());
-    for release in &releases {
-        for program in release.programs() {
-            let mut rustc = compiler.command(release, &program)?;
-            rustc.args((!is_linked(&program)).then_some("--emit=metadata"));
-            if process::run_silently(&mut rustc).is_err() {
-                failed.push(program.name);
-            }
-            count += 1;
+    let guides = guides::all(&workspace())?;
+    let paths: Vec<_> = guides.iter().map(|it| format!("guides/{}.rs", it.name)).collect();
+    let mut programs: Vec<_> = manifest.programs().collect();
+    for (Guide { name, code, scenario }, source) in guides.iter().zip(&paths) {
+        write(&workspace().join(source), code)?;
+        let features = guides::CRATES.to_vec();
+        programs.push(Program { name, source, is_library: scenario.is_none(), features });
+    }
+    let (compiler, linked) = (Compiler::new()?, linked(scope)?);
+    let mut failed = Vec::new();
+    for program in &programs {
+        let mut rustc = compiler.command(&manifest, program)?;
+        let is_linked = linked.iter().any(|(executable, _)| executable.ends_with(program.name));
+        if process::run_silently(rustc.args((!is_linked).then_some("--emit=metadata"))).is_err() {
+            failed.push(program.name);
         }
     }
     if failed.is_empty() {
-        println!("{count} released programs compile");
+        println!("{} released programs compile", programs.len());
         return Ok(());
     }
-    Err(Error::Unexpected(format!("these released programs don't compile: {}", failed.join(", "))))
+    Err(Error::Unexpected(format!(
+        "these released programs don't compile: {}. Undo the break, or record it as \
+         {}/README.md describes",
+        failed.join(", "),
+        sources::BASELINE
+    )))
 }
 
 /// Returns the executables that [`all`] builds.
-pub(super) fn linked() -> Result<Vec<Artifact>, Error> {
-    let mut linked = Vec::new();
-    for release in Release::all(&workspace())? {
-        let programs = release.programs().filter(is_linked);
-        linked.extend(programs.map(|program| Artifact {
-            name: program.name.to_owned(),
-            executable: output(&release).join(program.name),
-            package: release.directory.clone(),
-            is_library: false,
-        }));
+pub(super) fn linked(scope: Scope) -> Result<Vec<(PathBuf, Scenario)>, Error> {
+    let manifest = Manifest::read(workspace())?;
+    let executable = |name: &str| output(&manifest).join(name);
+    let programs = manifest.programs().filter(|it| !it.is_library);
+    let programs = programs.filter(|it| scope == Scope::All || has_changed(it));
+    let mut linked: Vec<_> =
+        programs.map(|it| (executable(it.name), Scenario::of(it.name))).collect();
+    let current = guides::all(&process::root())?;
+    for Guide { name, code, scenario } in guides::all(&workspace())? {
+        if scope == Scope::All
+            || !current.iter().any(|it| it.code == code && it.scenario == scenario)
+        {
+            linked.extend(scenario.map(|it| (executable(&name), it)));
+        }
     }
     Ok(linked)
 }
 
-/// Selects the README's programs, and one program for each server.
-fn is_linked(program: &Program<'_>) -> bool {
-    let on_a_server = ["_postgres_leader", "_redis_jobs"].map(|it| program.name.ends_with(it));
-    !program.is_library && (program.name.contains("_readme_") || on_a_server.contains(&true))
+/// The checkout has no `readme` directory, so the README's programs always count as changed.
+fn has_changed(program: &Program<'_>) -> bool {
+    let root = Path::new(program.source);
+    let own = root.parent().filter(|_| root.ends_with("main.rs")).unwrap_or(root);
+    let support = program.features.contains(&SUPPORT).then_some(Path::new("examples/src"));
+    support.into_iter().chain([own]).any(|path| !sources::is_unchanged(&workspace(), path))
 }
 
 fn workspace() -> PathBuf {
     process::target_dir().join("released")
 }
 
-fn output(package: &Release) -> PathBuf {
+fn output(package: &Manifest) -> PathBuf {
     package.directory.join("out")
 }
 
@@ -103,7 +130,7 @@ impl Compiler {
     }
 
     /// Returns the command that compiles a program with only the crates that it lists.
-    fn command(&self, package: &Release, program: &Program<'_>) -> Result<Command, Error> {
+    fn command(&self, package: &Manifest, program: &Program<'_>) -> Result<Command, Error> {
         let mut rustc = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
         rustc.env("CARGO_MANIFEST_DIR", &package.directory);
         rustc.env("CARGO_PKG_VERSION", "0.1.0");
@@ -133,7 +160,7 @@ impl Compiler {
 
     /// Builds a [`SUPPORT`] library unless another program has needed it, and returns its path.
     fn support(&self, directory: PathBuf) -> Result<PathBuf, Error> {
-        let (package, name) = (Release::read(directory)?, SUPPORT.replace('-', "_"));
+        let (package, name) = (Manifest::read(directory)?, SUPPORT.replace('-', "_"));
         let library = output(&package).join(format!("lib{name}.rlib"));
         if !library.exists() {
             let program = Program {

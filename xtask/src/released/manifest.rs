@@ -1,4 +1,4 @@
-//! Parses a release's `Cargo.toml`. xtask has no TOML parser, so each program, dependency and feature
+//! Parses the baseline's `Cargo.toml`. xtask has no TOML parser, so each program, dependency and feature
 //! must be on one line.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use super::sources;
 use crate::error::Error;
 
-pub(crate) struct Release {
+pub(crate) struct Manifest {
     pub(crate) directory: PathBuf,
-    manifest: String,
+    text: String,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Program<'a> {
     pub(crate) name: &'a str,
-    /// The crate root, relative to the release's directory.
+    /// The crate root, relative to the manifest's directory.
     pub(crate) source: &'a str,
     /// Whether the program is only compiled.
     pub(crate) is_library: bool,
@@ -24,25 +24,34 @@ pub(crate) struct Program<'a> {
     pub(crate) features: Vec<&'a str>,
 }
 
-impl Release {
-    /// Reads every release in `tests/released`, or in a copy of it.
-    pub(crate) fn all(workspace: &Path) -> Result<Vec<Self>, Error> {
-        let names = sources::releases()?.into_iter();
-        names.map(|it| Self::read(workspace.join(it))).collect()
+/// These aren't programs of their own: the shared library, and a wrapper that calls the demo.
+const NOT_PROGRAMS: [&str; 2] = ["examples/src", "examples/demo.rs"];
+
+impl Manifest {
+    pub(crate) fn read(directory: PathBuf) -> Result<Self, Error> {
+        Ok(Self { text: sources::read(&directory.join("Cargo.toml"))?, directory })
     }
 
-    pub(crate) fn read(directory: PathBuf) -> Result<Self, Error> {
-        let path = directory.join("Cargo.toml");
-        let manifest = fs::read_to_string(&path);
-        Ok(Self {
-            manifest: manifest.map_err(Error::io(format!("read {}", path.display())))?,
-            directory,
-        })
+    /// Returns the programs in the manifest's directory that it doesn't list.
+    pub(super) fn unlisted(&self) -> Vec<PathBuf> {
+        let entries =
+            ["examples", "readme", "rust"].map(|it| fs::read_dir(self.directory.join(it)));
+        let mut paths: Vec<_> =
+            entries.into_iter().flatten().flatten().flatten().map(|it| it.path()).collect();
+        let is_listed = |path: &Path| {
+            let listed = self.programs().map(|it| it.source).chain(NOT_PROGRAMS);
+            listed.map(|it| self.directory.join(it)).any(|it| it.starts_with(path))
+        };
+        let is_program = |path: &Path| {
+            path.extension().is_some_and(|it| it == "rs") || path.join("Cargo.toml").exists()
+        };
+        paths.retain(|path| is_program(path) && !is_listed(path));
+        paths
     }
 
     /// Parses the inline tables in the `bin` and `example` arrays.
     pub(crate) fn programs(&self) -> impl Iterator<Item = Program<'_>> {
-        self.manifest.lines().filter_map(|line| {
+        self.text.lines().filter_map(|line| {
             let (target, features) = line.split_once("required-features")?;
             let mut strings = quoted(target);
             Some(Program {
@@ -81,7 +90,7 @@ impl Release {
     }
 
     fn all_dependencies(&self) -> impl Iterator<Item = (&str, &str)> {
-        let tables = self.manifest.split("\n[");
+        let tables = self.text.split("\n[");
         let tables = tables.filter_map(|it| it.split_once("]\n"));
         let tables = tables.filter(|(name, _)| name.ends_with("dependencies"));
         let lines = tables.flat_map(|(_, table)| table.lines());
@@ -99,39 +108,43 @@ mod tests {
     use super::*;
     use crate::process;
 
-    fn recorded() -> Vec<Release> {
-        Release::all(&process::root().join(sources::RELEASES)).unwrap()
+    fn recorded() -> Manifest {
+        Manifest::read(process::root().join(sources::BASELINE)).unwrap()
     }
 
     #[test]
     fn every_program_lists_its_features() {
-        for release in recorded() {
-            let declared = release.manifest.matches("\"released_").count();
-            assert_eq!(release.programs().count(), declared);
-        }
+        let manifest = recorded();
+        assert_eq!(manifest.programs().count(), manifest.text.matches("\"released_").count());
+    }
+
+    #[test]
+    fn an_unlisted_program_is_found() {
+        let mut manifest = recorded();
+        assert!(manifest.unlisted().is_empty());
+        manifest.text = manifest.text.replace("rust/futures.rs", "rust/other.rs");
+        assert_eq!(manifest.unlisted(), [manifest.directory.join("rust/futures.rs")]);
     }
 
     /// Any other crate could enable a feature that hides a missing one.
     #[test]
     fn a_program_gets_only_the_crates_that_it_lists() {
-        for release in recorded() {
-            let crates: Vec<_> = release.dependencies(&["coordinator-node/memory"]).collect();
-            assert_eq!(crates, ["coordinator-node"]);
-        }
+        let manifest = recorded();
+        let crates: Vec<_> = manifest.dependencies(&["coordinator-node/memory"]).collect();
+        assert_eq!(crates, ["coordinator-node"]);
     }
 
     /// A network store would enable features that the local ones must work without.
     #[test]
     fn some_programs_have_only_a_local_store_or_none() {
-        let releases = recorded();
-        let programs = releases.iter().flat_map(Release::programs);
+        let manifest = recorded();
         let ours = |program: Program<'_>| {
             let mut features = program.features;
             features.retain(|it| it.starts_with("coordinator-") && !it.ends_with("/signal"));
             features.join(" ")
         };
-        let sets: BTreeSet<_> = programs.map(ours).collect();
-        for store in ["", "/memory", "/sqlite"] {
+        let sets: BTreeSet<_> = manifest.programs().map(ours).collect();
+        for store in ["", "/sqlite"] {
             assert!(sets.contains(&format!("coordinator-node{store}")), "{store}");
         }
     }

@@ -1,40 +1,43 @@
-//! Reads the programs of past releases from git. Each directory in `tests/released` is named after
-//! its release's commit.
+//! Reads the release's programs from git.
 
 use std::path::Path;
 use std::process::Command;
 use std::{env, fs, io};
 
+use super::breaks;
 use crate::error::Error;
 use crate::packages::{blocks, write};
 use crate::process;
 
-/// The recordings, relative to the repository's root.
-pub(crate) const RELEASES: &str = "tests/released";
+/// The commit of the release that the baseline records, which is 0.1.7.
+pub(crate) const COMMIT: &str = "1e92390f";
 
-/// Returns the names of the recorded releases.
-pub(crate) fn releases() -> Result<Vec<String>, Error> {
-    let entries = fs::read_dir(process::root().join(RELEASES));
-    let entries = entries.map_err(Error::io(format!("list {RELEASES}")))?;
-    let directories = entries.flatten().filter(|it| it.path().join("Cargo.toml").exists());
-    let mut names: Vec<_> =
-        directories.map(|it| it.file_name().to_string_lossy().into_owned()).collect();
-    names.sort();
-    Ok(names)
-}
+/// The baseline's directory, relative to the repository's root.
+pub(crate) const BASELINE: &str = "tests/released";
 
-/// Returns whether this clone has every release's commit. If it doesn't, this reports that `check`
-/// is skipped, or fails in CI.
+/// The paths in the release that contain its programs.
+const PROGRAMS: [&str; 7] = [
+    "README.md",
+    "docs",
+    "examples",
+    "bindings/python/README.md",
+    "bindings/python/examples",
+    "bindings/node/README.md",
+    "bindings/node/examples",
+];
+
+/// Returns whether this clone has the release's commit. If it doesn't, this reports that `check` is
+/// skipped, or fails in CI.
 pub(crate) fn has_history(check: &str) -> Result<bool, Error> {
-    has_commits(&releases()?, check, env::var_os("CI").is_some())
+    has_commit(COMMIT, check, env::var_os("CI").is_some())
 }
 
-fn has_commits(commits: &[String], check: &str, is_required: bool) -> Result<bool, Error> {
-    let Some(missing) = commits.iter().find(|it| !exists(it)) else {
+fn has_commit(commit: &str, check: &str, is_required: bool) -> Result<bool, Error> {
+    if exists(commit) {
         return Ok(true);
-    };
+    }
     let problem = format!(
-        "release {missing} is not in the git history; run `git fetch --unshallow`, or use a full \
+        "release {commit} is not in the git history; run `git fetch --unshallow`, or use a full \
          clone"
     );
     if is_required {
@@ -49,22 +52,35 @@ fn exists(commit: &str) -> bool {
     output.is_ok_and(|it| it.status.success())
 }
 
-/// Replaces `to` with a workspace of all released Rust programs. Each release's directory has its
-/// manifest, `api`, `examples`, and the README's programs as `readme/1.rs`, `readme/2.rs` and so on.
-pub(crate) fn restore_rust(to: &Path) -> Result<(), Error> {
+/// Replaces `to` with a copy of the baseline.
+pub(crate) fn copy_baseline(to: &Path) -> Result<(), Error> {
     if to.exists() {
         fs::remove_dir_all(to).map_err(Error::io(format!("remove {}", to.display())))?;
     }
-    copy(&process::root().join(RELEASES), to).map_err(Error::io(format!("copy {RELEASES}")))?;
-    for release in releases()? {
-        let directory = to.join(&release);
-        extract(&release, &["examples"], &directory)?;
-        let readme = process::output(&mut git(&["show", &format!("{release}:README.md")]))?;
-        for (number, code) in (1..).zip(blocks(&readme, "rust,no_run\n")) {
-            write(&directory.join(format!("readme/{number}.rs")), code)?;
-        }
+    copy(&process::root().join(BASELINE), to).map_err(Error::io(format!("copy {BASELINE}")))
+}
+
+/// Like [`copy_baseline`], but adds the release's [`PROGRAMS`], with the edits in `breaks.txt`. The
+/// README's Rust programs become `readme/1.rs`, `readme/2.rs` and so on.
+pub(crate) fn restore(to: &Path) -> Result<(), Error> {
+    copy_baseline(to)?;
+    extract(COMMIT, &PROGRAMS, to)?;
+    breaks::apply(to)?;
+    let readme = read(&to.join("README.md"))?;
+    for (number, code) in (1..).zip(blocks(&readme, "rust,no_run\n")) {
+        write(&to.join(format!("readme/{number}.rs")), code)?;
     }
     Ok(())
+}
+
+/// Returns whether a file or directory in `restored` is the same in the checkout.
+pub(super) fn is_unchanged(restored: &Path, path: &Path) -> bool {
+    let mut diff = git(&["diff", "--no-index", "--quiet"]);
+    diff.arg(restored.join(path)).arg(path).output().is_ok_and(|it| it.status.success())
+}
+
+pub(super) fn read(path: &Path) -> Result<String, Error> {
+    fs::read_to_string(path).map_err(Error::io(format!("read {}", path.display())))
 }
 
 /// Writes some paths of a commit, or of a directory such as `COMMIT:bindings/node`, to `to`. An empty
@@ -106,9 +122,21 @@ mod tests {
 
     #[test]
     fn a_missing_commit_is_skipped_unless_it_is_required() {
-        let commits = ["f".repeat(40)];
-        assert!(!has_commits(&commits, "nothing (this is a test)", false).unwrap());
-        let error = has_commits(&commits, "the programs", true).unwrap_err();
+        let commit = "f".repeat(40);
+        assert!(!has_commit(&commit, "nothing (this is a test)", false).unwrap());
+        let error = has_commit(&commit, "the programs", true).unwrap_err();
         assert!(error.to_string().contains("`git fetch --unshallow`"));
+    }
+
+    #[test]
+    fn an_edited_or_deleted_program_has_changed() {
+        let folder = coordinator_servers::Folder::new(None).unwrap();
+        let (restored, directory) = (folder.path(), Path::new("examples/src"));
+        copy(&process::root().join(directory), &restored.join(directory)).unwrap();
+        assert!(is_unchanged(restored, directory));
+        write(&restored.join("examples/src/lib.rs"), "").unwrap();
+        assert!(!is_unchanged(restored, directory));
+        write(&restored.join("examples/deleted.rs"), "").unwrap();
+        assert!(!is_unchanged(restored, Path::new("examples/deleted.rs")));
     }
 }

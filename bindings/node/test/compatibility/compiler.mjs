@@ -3,7 +3,7 @@ import { join } from 'node:path'
 
 import ts from 'typescript'
 
-import { PROJECT } from './recordings.mjs'
+import { PROJECT } from './baseline.mjs'
 
 /** @type {ts.CompilerOptions} */
 const OPTIONS = {

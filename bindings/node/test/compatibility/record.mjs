@@ -1,21 +1,14 @@
 // Records the built or installed package's declarations.
 //
-// Usage: node test/compatibility/record.mjs NAME [--releases DIRECTORY]
-import { cpSync, existsSync, writeFileSync } from 'node:fs'
+// Usage: node test/compatibility/record.mjs [BASELINE]
+import { cpSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join, posix, relative } from 'node:path'
-import { parseArgs } from 'node:util'
 
+import { API, BASELINE, PACKAGE, PROJECT } from './baseline.mjs'
 import { compile, resolveTypes } from './compiler.mjs'
-import { PACKAGE, PROJECT, RELEASES } from './recordings.mjs'
 
-const { positionals, values } = parseArgs({
-  allowPositionals: true,
-  options: { releases: { type: 'string', default: RELEASES } },
-})
-if (positionals.length !== 1) fail('usage: record.mjs NAME [--releases DIRECTORY]')
-const destination = join(values.releases, positionals[0], 'node')
-if (existsSync(destination)) fail(`${destination} already exists; a recording is never overwritten`)
+const destination = join(process.argv[2] ?? BASELINE, API)
 
 const base = dirname(resolveTypes(PACKAGE, PROJECT) ?? fail('build the package first'))
 const { exports } = createRequire(import.meta.url)(`${PACKAGE}/package.json`)
@@ -31,8 +24,9 @@ const files = compile(roots)
   .map(file => relative(base, file.fileName))
   .filter(file => !file.startsWith('..'))
 
-for (const file of files) cpSync(join(base, file), join(destination, 'api', file))
-writeFileSync(join(destination, 'api/entries.json'), `${JSON.stringify(entries, null, 2)}\n`)
+rmSync(destination, { recursive: true, force: true })
+for (const file of files) cpSync(join(base, file), join(destination, file))
+writeFileSync(join(destination, 'entries.json'), `${JSON.stringify(entries, null, 2)}\n`)
 console.log(`recorded ${destination}`)
 
 /**

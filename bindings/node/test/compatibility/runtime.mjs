@@ -4,7 +4,7 @@ import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 
-import { PACKAGE } from './recordings.mjs'
+import { PACKAGE } from './baseline.mjs'
 import { samples } from './samples.mjs'
 
 /** @import { Api, Export, Problem } from './api.mjs' */

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 
 from mypy import nodes, types
 
-from .recordings import PACKAGE, Item
+from .baseline import PACKAGE, Item
 
 _VARIANCE = {nodes.COVARIANT: ", covariant=True", nodes.CONTRAVARIANT: ", contravariant=True"}
 _PARAM_SPEC_PARTS = {types.ParamSpecFlavor.ARGS: ".args", types.ParamSpecFlavor.KWARGS: ".kwargs"}

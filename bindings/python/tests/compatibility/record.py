@@ -19,7 +19,7 @@ from mypy.typeops import type_object_type
 from mypy.typevars import fill_typevars
 
 from .annotations import Annotations
-from .recordings import PACKAGE, Item
+from .baseline import PACKAGE, Item
 from .runtime import signature
 
 # Programs don't call these on an instance. The constructor is recorded under the class's name.
@@ -32,10 +32,8 @@ _EXIT_PARAMETERS = (
 
 
 def record(destination: Path) -> None:
-    """Write a recording to a new directory."""
-    api = "".join(f"{item}\n" for item in _Api().items())
-    destination.mkdir(parents=True)
-    (destination / "api.txt").write_text(api)
+    """Write the snapshot to a file."""
+    destination.write_text("".join(f"{item}\n" for item in _Api().items()))
 
 
 class _Api:

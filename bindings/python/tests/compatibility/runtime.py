@@ -1,4 +1,4 @@
-"""Compares the imported package with a recording: names, base classes and parameters."""
+"""Compares the imported package with the snapshot: names, base classes and parameters."""
 
 import dis
 import inspect
@@ -8,7 +8,7 @@ from inspect import Parameter, Signature
 from pkgutil import resolve_name
 from typing import Any
 
-from .recordings import Item, Problem
+from .baseline import Item, Problem
 
 _NAMED = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
 

@@ -9,28 +9,21 @@ from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from .recordings import Item, Problem, read_api
+from .baseline import Item, Problem
 
 
-def check(recordings: list[Path]) -> dict[Path, list[Problem]]:
-    """Check the API and call forms of each recording, in a single run of mypy."""
-    problems: dict[Path, list[Problem]] = {recording: [] for recording in recordings}
-    # Each file's recording, and the item that each of its lines checks.
-    files: dict[str, tuple[Path, list[str]]] = {}
+def check(items: list[Item], call_forms: Path | None) -> tuple[list[Problem], list[str]]:
+    """Return the problems with the items and the errors in the call forms, from one run of mypy."""
+    lines = list(_program(items))
     with TemporaryDirectory() as directory:
-        for index, recording in enumerate(recordings):
-            api, forms = f"api_{index}.py", f"call_forms_{index}.py"
-            lines = list(_program(read_api(recording)))
-            Path(directory, api).write_text("".join(f"{line}\n" for _, line in lines))
-            files[api] = recording, [item for item, _ in lines]
-            if (source := recording / "call_forms.py").exists():
-                shutil.copy(source, Path(directory, forms))
-                files[forms] = recording, []
-        for file, line, message in _run_mypy(directory, list(files)):
-            recording, items = files[file]
-            item = items[line - 1] if items else f"call_forms.py:{line}"
-            problems[recording].append(Problem(item, message))
-    return problems
+        Path(directory, "api.py").write_text("".join(f"{line}\n" for _, line in lines))
+        if call_forms:
+            shutil.copy(call_forms, directory)
+        errors = _run_mypy(directory, sorted(it.name for it in Path(directory).iterdir()))
+    return (
+        [Problem(lines[line - 1][0], text) for file, line, text in errors if file == "api.py"],
+        [f"{file}:{line}: {text}" for file, line, text in errors if file != "api.py"],
+    )
 
 
 def _run_mypy(directory: str, files: list[str]) -> list[tuple[str, int, str]]:
