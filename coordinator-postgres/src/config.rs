@@ -7,34 +7,11 @@ use std::time::Duration;
 
 use coordinator_backend_kit::{CredentialProvider, Credentials};
 use coordinator_core::BoxError;
-use coordinator_core::trust::MAX_TTL;
+use coordinator_core::MAX_TTL;
 
 use crate::error::ConnectError;
 
 const DEFAULT_RETENTION: Duration = Duration::from_hours(24);
-
-/// The lease mode from schema version 1, kept for compatibility. Direct connections and poolers now
-/// use the same kind of lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Leases {
-    /// Follows [`PostgresConfig::takeover`].
-    #[default]
-    Advisory,
-    /// Implies [`Takeover::WaitOut`], regardless of `takeover`. If the schema is created in this
-    /// mode, the mode applies to all processes, and no leases are granted for the first `max_ttl`
-    /// unless [`PostgresConfig::trust_empty_store`] is set.
-    Row,
-}
-
-impl Leases {
-    /// Returns the name used in URLs and in the store.
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Advisory => "advisory",
-            Self::Row => "row",
-        }
-    }
-}
 
 /// Controls when another process can take over a lease that wasn't released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -42,21 +19,19 @@ pub enum Takeover {
     /// Take over as soon as the server detects that the holder's control and listener connections
     /// have both closed.
     ///
-    /// This requires a [direct](PostgresConfig::direct()) connection and a TTL no longer than
-    /// [`PostgresConfig::connect_timeout`] (4 s on systems other than Linux). Otherwise, or if the
-    /// holder is frozen or partitioned, the lease expires after its TTL. A server restart doesn't
-    /// count as a crash.
+    /// This requires Postgres 15, a [direct](PostgresConfig::direct()) connection, and a TTL no
+    /// longer than [`PostgresConfig::connect_timeout`] (4 s on systems other than Linux). Otherwise,
+    /// or if the holder is frozen or partitioned, the lease expires after its TTL. Neither a server
+    /// restart nor `pg_terminate_backend` counts as a crash.
     ///
-    /// If both connections of a live holder are closed on the server, for example by
-    /// `pg_terminate_backend`, two processes can hold the lease until the old holder notices. The
-    /// old holder then pauses immediately, and resumes only if the store confirms its lease.
+    /// If the network resets both connections of a live holder, two processes can hold the lease
+    /// until the old holder notices. It then pauses immediately, and resumes only if the store
+    /// confirms its lease.
     #[default]
     Evidence,
     /// Take over only after the TTL has expired. Only the setting of the process that takes over
     /// matters, so use this value in every process.
     WaitOut,
-    /// An alias for `Evidence`.
-    Immediate,
 }
 
 /// How to send messages that don't fit in a single NOTIFY.
@@ -140,8 +115,6 @@ pub struct PostgresConfig {
     pub spill: Spill,
     /// How positions in the durable log are numbered.
     pub cursors: Cursors,
-    /// The lease mode from schema version 1. See [`Leases`].
-    pub leases: Leases,
     /// When a crashed holder's lease can be taken over.
     pub takeover: Takeover,
     /// Whether the network path to the server is direct. The default, `None`, detects this
@@ -156,8 +129,10 @@ pub struct PostgresConfig {
     pub fast_death: bool, // G5
     /// Whether to create or upgrade the schema on connect.
     pub migrate: bool,
-    /// Set by [`accept_schema_version_3`](crate::__private::accept_schema_version_3).
-    pub(crate) accepts_version_3: bool,
+    /// Set by [`accept_previous_schema`](crate::__private::accept_previous_schema).
+    pub(crate) accepts_previous_schema: bool,
+    /// Set by [`allow_shared_schema`](crate::__private::allow_shared_schema).
+    pub(crate) allows_shared_schema: bool,
     /// Set by [`defer_warm_up`](crate::__private::defer_warm_up).
     pub(crate) defers_warm_up: bool,
     /// Set by [`inspect_only`](crate::__private::inspect_only).
@@ -200,7 +175,6 @@ impl fmt::Debug for PostgresConfig {
         fields
             .field("spill", &self.spill)
             .field("cursors", &self.cursors)
-            .field("leases", &self.leases)
             .field("takeover", &self.takeover)
             .field("direct", &self.direct)
             .field("max_ttl", &self.max_ttl)
@@ -229,14 +203,14 @@ impl PostgresConfig {
             pool: None,
             spill: Spill::default(),
             cursors: Cursors::default(),
-            leases: Leases::default(),
             takeover: Takeover::default(),
             direct: None,
             expects_pooler: false,
             max_ttl: MAX_TTL,
             fast_death: true,
             migrate: true,
-            accepts_version_3: false,
+            accepts_previous_schema: false,
+            allows_shared_schema: false,
             defers_warm_up: false,
             is_inspector: false,
             is_read_only: false,
@@ -261,22 +235,19 @@ impl PostgresConfig {
     /// | parameter | values |
     /// |---|---|
     /// | `schema` | the schema name |
-    /// | `leases` | `advisory`, `row` |
-    /// | `takeover` | `evidence`, `wait-out`, `immediate` |
+    /// | `takeover` | `evidence`, `wait-out` |
     /// | `spill` | `overflow`, `always`, `never` |
     /// | `cursors` | `watermark`, `counter` |
-    /// | `migrate`, `fast_death`, `direct`, `trust_empty_store`, `quarantine_new_schema`, `evict_writers`, `cleanup`, `tls_strict` | `true`, `false` |
+    /// | `migrate`, `fast_death`, `direct`, `trust_empty_store`, `quarantine_new_schema`, `evict_writers`, `cleanup` | `true`, `false` |
     /// | `max_ttl`, `retention` | a duration, such as `90m`, `72h` or `7d` |
     /// | `max_ttl_seconds` | a whole number |
     /// | `connect_timeout` | a duration or a whole number of seconds, or 0 for no limit |
     /// | `application_name` | the name shown in `pg_stat_activity` |
     ///
-    /// `leases` and `takeover=immediate` exist only for compatibility with earlier releases.
-    ///
     /// # libpq compatibility
-    /// The environment variables `PGUSER`, `PGPASSWORD` and `PGPASSFILE` are supported. `PGSSLMODE`
-    /// and libpq's other security variables only apply with `tls_strict=true`. Unsupported
-    /// parameters, such as `sslcrl` and `service`, are rejected. Every new connection rereads the
+    /// The environment variables `PGUSER`, `PGPASSWORD` and `PGPASSFILE` are supported, as are
+    /// `PGSSLMODE` and libpq's other TLS variables. Unsupported security settings, such as `sslcrl`
+    /// and `service`, are rejected in both the URL and the environment. Every new connection rereads the
     /// password file and the `sslcert`, `sslkey` and `sslrootcert` files, so you can rotate them
     /// without a restart.
     ///
@@ -301,8 +272,8 @@ impl PostgresConfig {
     ///
     /// Set `sslrootcert` to the certificate authorities you trust. Without it, both verifying modes
     /// use the system's roots and check the hostname. For a self-signed server certificate, pass
-    /// the certificate itself as `sslrootcert`. The hostname is then checked only if the
-    /// certificate has subject alternative names.
+    /// the certificate itself as `sslrootcert`. If it has no subject alternative names,
+    /// `verify-full` compares its common name with the host.
     ///
     /// # Errors
     /// Returns [`ConnectError::BadSetting`] if a parameter in the table has an invalid value.
@@ -355,8 +326,6 @@ setters! {
     /// Sets how positions in the durable log are numbered. Use the same mode in all processes.
     /// Defaults to [`Cursors::Watermark`].
     cursors: Cursors;
-    /// Sets the lease mode from schema version 1. See [`Leases`].
-    leases: Leases;
     /// Sets when a crashed holder's lease can be taken over. Defaults to [`Takeover::Evidence`].
     takeover: Takeover;
     /// Sets the maximum TTL for leases and members, which is also the length of a quarantine.
@@ -369,7 +338,7 @@ setters! {
     /// Sets whether this process's members are declared dead as soon as the server sees its control
     /// and listener connections both close. Defaults to `true`.
     ///
-    /// If both connections of a live process are closed on the server, two processes can own a
+    /// If the network resets both connections of a live process, two processes can own a
     /// shard until the old owner's next heartbeat. The old owner's checkpoints are rejected once
     /// the new owner has loaded the position. To rule out the overlap, turn this off in every
     /// process, so that members always expire by TTL. [`Takeover::WaitOut`] does the same for
@@ -384,9 +353,9 @@ setters! {
     /// Sets whether to skip the quarantine of a new or emptied schema. Defaults to `false`.
     ///
     /// A new schema normally grants no leases for `max_ttl` if processes that used an earlier
-    /// schema of the same name are still connected. Behind a pooler or with [`Leases::Row`], those
-    /// processes can't be detected, so every new schema is quarantined. A schema is also
-    /// quarantined after a schema-only restore, or if all its tables are truncated.
+    /// schema of the same name are still connected. Behind a pooler, those processes can't be
+    /// detected, so every new schema is quarantined. A schema is also quarantined after a
+    /// schema-only restore, or if all its tables are truncated.
     ///
     /// This option is **unsafe** if any process may still hold a lease from the previous data.
     trust_empty_store: bool;
@@ -430,7 +399,8 @@ impl PostgresConfig {
     /// Sets the schema name. Use separate schemas to isolate fleets or environments.
     ///
     /// The name must be 1 to 48 lowercase letters, digits or underscores, and can't start with a
-    /// digit or `pg_`. Defaults to `coordinator`.
+    /// digit or `pg_`. Defaults to `coordinator`. To install into a schema that already has other
+    /// tables, apply [`migration_sql`](crate::migration_sql) first.
     pub fn schema(mut self, schema: impl Into<String>) -> Self {
         self.schema = schema.into();
         self

@@ -26,7 +26,7 @@ use self::poller::Poller;
 pub(crate) use self::poller::Subject;
 use self::session_factory::{ControlDialer, ListenerDialer, SessionFactory};
 pub(crate) use self::session_factory::{DialedControl, dial_control, options_without_idle_limit};
-use crate::config::{Leases, PostgresConfig, Takeover};
+use crate::config::{PostgresConfig, Takeover};
 use crate::data_check::DataCheck;
 use crate::error::ConnectError;
 use crate::guarantees::Settings;
@@ -369,12 +369,6 @@ impl Connections {
         self.listener.as_ref()
     }
 
-    /// Returns whether this process must watch a lease to be notified of its changes (P28). If not,
-    /// it either polls or counts as an older version (P29).
-    pub(crate) fn registers_watches(&self) -> bool {
-        self.listener.is_some() && self.data_check.has_watches()
-    }
-
     /// Returns the listening session, waiting briefly if it is reconnecting.
     pub(crate) async fn listening_session(&self) -> Result<Arc<Session>, StoreError> {
         match &self.listener {
@@ -426,20 +420,13 @@ impl Connections {
 
     /// Returns whether this process waits for a dead holder's lease to expire before taking over.
     pub(crate) fn waits_for_ttl(&self) -> bool {
-        self.config.takeover == Takeover::WaitOut
-            || self.config.leases == Leases::Row
-            || self.schema_waits_for_ttl()
+        self.config.takeover == Takeover::WaitOut || self.schema_waits_for_ttl()
     }
 
-    /// Returns whether the schema was created with [`Leases::Row`], which makes all processes wait
-    /// for a dead holder's lease to expire.
+    /// Returns whether the schema was created with `leases=row`, which makes all processes wait for
+    /// a dead holder's lease to expire.
     pub(crate) fn schema_waits_for_ttl(&self) -> bool {
         self.facts.lock().control.as_ref().is_some_and(|control| control.identity.row_leases)
-    }
-
-    /// Returns whether the server was a standby when the control session was opened.
-    pub(crate) fn is_standby(&self) -> bool {
-        self.facts.lock().control.as_ref().is_some_and(|control| control.server_info.is_standby)
     }
 
     pub(crate) fn facts(&self) -> ServerFacts {

@@ -5,7 +5,7 @@
 mod quarantines;
 mod writes;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
@@ -24,15 +24,9 @@ use crate::store_error::{microseconds, milliseconds, unsigned};
 use quarantines::Quarantines;
 use writes::Writes;
 
-const CHECK_DATA: &str = "select is_standby, loss, current_identity, current_position, \
+pub(crate) const CHECK_DATA: &str = "select is_standby, loss, current_identity, current_position, \
     is_quarantined, clock, clock_step, shortened, grace, stored_max_ttl, is_lossless \
-    from {schema}.check_data_and_writes($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
-/// Replaces [`CHECK_DATA`] on a version 3 schema, and reports when that has been migrated.
-const CHECK_DATA_V3: &str = "select is_standby, loss, current_identity, current_position, \
-    is_quarantined, clock, clock_step, shortened, grace, \
-    coalesce((select max_ttl from {schema}.identity), $1) as stored_max_ttl, false as is_lossless, \
-    pg_catalog.to_regproc('{schema}.check_data_and_writes') is not null as is_migrated \
-    from {schema}.check_data($1, $2, $3, $4, $5, $6, $7, $8, $9)";
+    from {schema}.check_data_and_writes($1, 'advisory', $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
 
 /// The longest grace period to wait out at startup. A longer one is reported as a quarantine.
 const MAX_GRACE_WAIT: Duration = Duration::from_secs(5);
@@ -48,9 +42,6 @@ pub(crate) struct DataCheck {
     /// Whether the store is promised to be lossless (I10).
     pub(crate) is_lossless: watch::Sender<bool>,
     pub(crate) quarantines: Quarantines,
-    is_version_3: AtomicBool,
-    has_watches: AtomicBool,
-    leases: &'static str,
     trusts_empty: bool,
     history: Mutex<History>,
 }
@@ -91,7 +82,6 @@ impl Observation {
 /// A check in flight.
 pub(crate) struct Check<'a> {
     owner: &'a DataCheck,
-    is_version_3: bool,
     sent_at: Instant,
     max_ttl_millis: i64,
     identity: Option<String>,
@@ -124,9 +114,6 @@ impl DataCheck {
             max_ttl: unsigned(milliseconds(config.max_ttl)).into(),
             is_lossless: watch::Sender::new(false),
             quarantines: Quarantines::default(),
-            is_version_3: AtomicBool::new(false),
-            has_watches: AtomicBool::new(false),
-            leases: config.leases.as_str(),
             trusts_empty: config.trusts_empty(),
             history: Mutex::default(),
         }
@@ -136,23 +123,6 @@ impl DataCheck {
     pub(crate) fn should_explain(&self, identity: &str) -> bool {
         let previous = self.history.lock().explained_identity.replace(identity.to_owned());
         previous.as_deref() != Some(identity)
-    }
-
-    pub(crate) fn set_schema_version(&self, version: i32) {
-        self.is_version_3.store(version == 3, Ordering::Relaxed);
-        self.has_watches.store(version >= 5, Ordering::Relaxed);
-    }
-
-    /// Returns whether the schema had `watch_leases` when this process connected. Only the
-    /// `coordinator` command accepts one that doesn't.
-    pub(crate) fn has_watches(&self) -> bool {
-        self.has_watches.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether the schema was still at version 3 at the last check. Only the `coordinator`
-    /// command accepts such a schema.
-    pub(crate) fn is_version_3(&self) -> bool {
-        self.is_version_3.load(Ordering::Relaxed)
     }
 
     /// Returns the longest TTL that this process may use.
@@ -212,7 +182,6 @@ impl DataCheck {
         let sent_at = Instant::now();
         Check {
             owner: self,
-            is_version_3: self.is_version_3(),
             sent_at,
             max_ttl_millis: milliseconds(self.max_ttl()),
             identity: last.map(|last| last.identity.clone()),
@@ -241,15 +210,10 @@ impl Check<'_> {
         !self.write_identities.is_empty()
     }
 
-    pub(crate) const fn statement(&self) -> &'static str {
-        if self.is_version_3 { CHECK_DATA_V3 } else { CHECK_DATA }
-    }
-
-    /// Returns the parameters for [`statement`](Self::statement).
-    pub(crate) fn parameters(&self) -> [&dyn Param; 12] {
+    /// Returns the parameters for [`CHECK_DATA`].
+    pub(crate) fn parameters(&self) -> [&dyn Param; 11] {
         [
             &self.max_ttl_millis,
-            &self.owner.leases,
             &self.owner.trusts_empty,
             &self.identity,
             &self.wal_position,
@@ -267,9 +231,6 @@ impl Check<'_> {
     pub(crate) fn finish(&self, row: &Row) -> Result<Checked, Error> {
         if row.try_get("is_standby")? {
             return Ok(Checked { is_standby: true, ..Checked::default() });
-        }
-        if self.is_version_3 && row.try_get("is_migrated")? {
-            self.owner.is_version_3.store(false, Ordering::Relaxed);
         }
         self.owner.set_stored_max_ttl(row.try_get("stored_max_ttl")?);
         let is_lossless = row.try_get("is_lossless")?;
@@ -305,7 +266,7 @@ impl Check<'_> {
     }
 
     async fn run(self, session: &Session) -> Result<Checked, Error> {
-        let statement = session.tag(&self.owner.schema.sql(self.statement()));
+        let statement = session.tag(&self.owner.schema.sql(CHECK_DATA));
         let parameters = typed(&self.parameters());
         let row = session.client().query_typed_one(&statement, &parameters).await?;
         self.finish(&row)

@@ -139,6 +139,16 @@ pub enum ConnectError {
         /// The server's message identifying the object.
         object: String,
     },
+    /// Coordinator isn't installed in the schema, which has other tables.
+    #[error(
+        "schema `{schema}` has other tables, so it is probably your application's; append \
+         `&schema=coordinator` or another unused schema to the URL, or run `coordinator migrate` \
+         with this URL to install Coordinator there anyway"
+    )]
+    SharedSchema {
+        /// The schema name.
+        schema: String,
+    },
     /// The role lacks a privilege.
     #[error(
         "the role lacks a privilege: {missing}; grant `create` on the database to create the \
@@ -174,11 +184,6 @@ pub enum ConnectError {
         /// The schema name.
         schema: String,
     },
-    /// No longer returned. Processes can share a schema regardless of their
-    /// [`Leases`](crate::Leases) setting.
-    #[doc(hidden)]
-    #[error("schema `{schema}` uses `{stored}` leases, but this process uses `{ours}`")]
-    OtherLeases { schema: String, stored: String, ours: &'static str },
     /// A setup statement failed, or the connection was lost during setup.
     #[error("cannot {doing}")]
     Failed {

@@ -17,13 +17,16 @@ pub(crate) struct Settings {
     pub(crate) isolation: String,
     /// Neon stores the WAL on separate servers, so `fsync` is irrelevant there.
     is_neon: bool,
+    /// Whether the server can tell a terminated session from a crash (P32).
+    pub(crate) counts_terminations: bool,
 }
 
 pub(crate) fn probe(session: &Session) -> Precompiled<'_, Result<Settings, ConnectError>> {
     Precompiled::new(async move {
         let settings = "select current_setting('fsync'), current_setting('full_page_writes'), \
         current_setting('synchronous_commit'), current_setting('synchronous_standby_names'), \
-        current_setting('transaction_isolation'), current_setting('neon.timeline_id', true) is not null";
+        current_setting('transaction_isolation'), current_setting('neon.timeline_id', true) is not null, \
+        current_setting('server_version_num')::integer >= 150000";
         let row = session
             .client()
             .query_typed_one(settings, &[])
@@ -36,6 +39,7 @@ pub(crate) fn probe(session: &Session) -> Precompiled<'_, Result<Settings, Conne
             synchronous_standby_names: row.get(3),
             isolation: row.get(4),
             is_neon: row.get(5),
+            counts_terminations: row.get(6),
         })
     })
 }

@@ -125,7 +125,7 @@ impl LeaseStore {
             attempt: i64::from(claim.id),
             ttl_micros: microseconds(claim.ttl),
             token: claim.floor.map(i64::from),
-            old_lock: schema.advisory_key("lock", claim.key.as_str()),
+            name_lock: schema.advisory_key("lock", claim.key.as_str()),
             successor: None,
             notification_id: Uuid::nil(),
             trusted: claim.trusted,
@@ -340,8 +340,8 @@ impl LeaseStore {
         check_text("key", key.as_str())?;
         let parameters: [&dyn Param; _] = [&lease_id(key), &key.as_str()];
         if self.connections.config.is_read_only {
-            let statement = read_only::holder(self.connections.is_standby());
-            return LeaseResponse::read(&self.connections.call_row(statement, &parameters).await?);
+            let row = self.connections.call_row(read_only::HOLDER, &parameters).await?;
+            return LeaseResponse::read(&row);
         }
         let row = self.connections.call_prepared_row(HOLDER, &parameters).await?;
         let mut response = LeaseResponse::read(&row)?;
@@ -409,10 +409,6 @@ impl LeaseRequests for LeaseStore {
     }
 
     async fn holders_of(&self, keys: &[Key]) -> Result<Option<Vec<Option<Holder>>>, StoreError> {
-        // Inspection also works on schemas that lack the function.
-        if self.connections.config.is_read_only {
-            return Ok(None);
-        }
         let ids = lease_ids(keys);
         slots::holders(&self.connections, &ids).await.map(Some)
     }
@@ -426,7 +422,7 @@ impl LeaseRequests for LeaseStore {
     }
 
     async fn any_changed(&self, keys: &[Key]) -> Result<usize, StoreError> {
-        if self.connections.registers_watches() {
+        if self.connections.listener().is_some() {
             return watches::any_changed(&self.connections, keys).await;
         }
         let poll_interval = self.connections.config.is_read_only.then_some(READ_ONLY_INTERVAL);
@@ -501,7 +497,7 @@ impl LeaseRequests for LeaseStore {
     }
 
     async fn changed(&self, key: &Key) -> Result<(), StoreError> {
-        if self.connections.registers_watches() {
+        if self.connections.listener().is_some() {
             check_text("key", key.as_str())?;
             return self.any_changed(std::slice::from_ref(key)).await.map(drop);
         }
@@ -551,11 +547,8 @@ impl LeaseRequests for LeaseStore {
     }
 
     async fn holders(&self, prefix: &Key) -> Result<Option<BTreeMap<Key, Holder>>, StoreError> {
-        let statement = if self.connections.config.is_read_only {
-            read_only::holders(self.connections.is_standby())
-        } else {
-            HOLDERS
-        };
+        let statement =
+            if self.connections.config.is_read_only { read_only::HOLDERS } else { HOLDERS };
         let rows = self.connections.call(statement, &[&prefix.as_str()]).await?;
         let mut holders = BTreeMap::new();
         for row in &rows {

@@ -210,7 +210,7 @@ mod verdict;
 
 pub use backend::PostgresBackend;
 pub use bus::{Outbox, OutboxStatement};
-pub use config::{Cursors, Leases, PostgresConfig, Spill, Takeover};
+pub use config::{Cursors, PostgresConfig, Spill, Takeover};
 pub use coordinator_backend_kit::{CredentialProvider, Credentials, LoginRefused};
 pub use error::ConnectError;
 pub use event_table::{
@@ -233,10 +233,16 @@ pub mod __private {
     };
     pub use crate::session::split_parameters;
 
-    /// Uses a schema of version 3 or later without migrating it, so that an operator can manage a fleet that
-    /// hasn't been upgraded. The backend can't renew leases on version 3.
-    pub fn accept_schema_version_3(mut config: PostgresConfig) -> PostgresConfig {
-        config.accepts_version_3 = true;
+    /// Uses the previous release's schema without migrating it, so that an operator can manage a
+    /// fleet that hasn't been upgraded.
+    pub fn accept_previous_schema(mut config: PostgresConfig) -> PostgresConfig {
+        config.accepts_previous_schema = true;
+        config
+    }
+
+    /// Allows a first install into a schema that has other tables.
+    pub fn allow_shared_schema(mut config: PostgresConfig) -> PostgresConfig {
+        config.allows_shared_schema = true;
         config
     }
 
@@ -253,11 +259,11 @@ pub mod __private {
         config
     }
 
-    /// Makes the backend read any version of the schema without writing anything. It reports data
-    /// loss as a quarantine that hasn't started yet, and has no bus.
+    /// Makes the backend read this or the previous schema without writing anything. It reports
+    /// data loss as a quarantine that hasn't started yet, and has no bus.
     pub fn read_only(mut config: PostgresConfig) -> PostgresConfig {
         config.is_read_only = true;
-        inspect_only(config.migrate(false))
+        inspect_only(accept_previous_schema(config.migrate(false)))
     }
 
     /// Like [`read_only`], and also accepts a URL whose only host is a standby.

@@ -29,8 +29,6 @@ use rows::{FlatProfile, FlatReport, MembersResponse};
 const JOIN: &str = "select e.verdict, e.quarantine, e.new_incarnation, n.*, e.is_deferred \
     from {schema}.add_member($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13) as e \
     left join lateral {schema}.members_since(e.verdict in ('member', 'taken'), $1, $3, $14, $15, $16) as n on true";
-// The two nulls and `false` stop `heartbeat` from reading the whole group, as it does for older
-// clients (G9).
 const HEARTBEAT: &str = "select h.verdict, null::bigint, null::bigint, h.memory, n.members, n.reports, n.is_whole, n.now, n.first_expiry, n.unended, n.at, \
     n.name, n.incarnation, n.instance, n.fixed, n.evicted, n.ttl, n.beat, n.state, n.reason, n.flaps, n.metadata, n.zone, n.weight, n.keyspaces, \
     n.format, n.report_keyspaces, n.report_seen, n.report_draining \

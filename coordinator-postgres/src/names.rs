@@ -54,12 +54,6 @@ impl Schema {
         self.advisory_key("fleet", "")
     }
 
-    /// Returns the advisory lock shared by the listening sessions of processes that register their
-    /// watches (P29).
-    pub(crate) fn watching_lock(&self) -> i64 {
-        self.advisory_key("fleet", "watching")
-    }
-
     fn tagged(&self, kind: &str, name: &str) -> Vec<u8> {
         [self.as_str(), kind, name].join("\0").into_bytes()
     }

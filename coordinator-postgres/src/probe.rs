@@ -40,6 +40,8 @@ pub enum NetworkPath {
 impl Probe {
     /// The schema version this build requires.
     pub const SCHEMA_VERSION: i32 = schema::VERSION;
+    /// The oldest schema version that can be inspected without migrating it.
+    pub const PREVIOUS_SCHEMA_VERSION: i32 = schema::PREVIOUS_VERSION;
 
     /// Connects to the server and authenticates.
     pub async fn connect(config: PostgresConfig) -> Result<Self, ConnectError> {
@@ -123,6 +125,11 @@ impl Probe {
     /// Returns the schema version, or 0 if the schema doesn't exist.
     pub async fn schema_version(&self) -> Result<i32, ConnectError> {
         schema::version(self.session.client(), &self.schema).await
+    }
+
+    /// Returns whether the schema has tables, but not Coordinator's.
+    pub async fn has_other_tables(&self) -> Result<bool, ConnectError> {
+        schema::has_other_tables(self.session.client(), &self.schema).await
     }
 
     /// Returns each row of a query as a JSON object. `{schema}` stands for the schema, and

@@ -79,7 +79,7 @@ fn errors_do_not_quote_a_password_that_resembles_a_query() {
     for url in [
         "postgres://me:a@b?secret@h",
         "postgres://h:?password=a@b?secret",
-        "postgres://me:a@b?leases=secret@h",
+        "postgres://me:a@b?takeover=secret@h",
     ] {
         let error = parse_url(url).unwrap_err().to_string();
         assert!(error.contains("%40") && !error.contains("secret"), "{error}");

@@ -26,9 +26,6 @@ const SERVER_INFO: &str = "select pg_catalog.pg_backend_pid(), \
 
 const IDENTITY: &str = "select {schema}.memory() || '/' || birth, {schema}.session_identity(), \
     max_ttl, leases, {schema}.quarantine() from {schema}.identity";
-/// Replaces [`IDENTITY`] on an older schema. After a migration, it marks us as an older version (P29).
-const IDENTITY_V4: &str =
-    "select memory, session, max_ttl, leases, quarantine from {schema}.hello()";
 
 /// The session details reported by the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -129,8 +126,7 @@ pub(crate) struct StoreIdentity {
     pub(crate) data: String,
     /// The ID of the server run, which changes when a restart or crash closes all sessions.
     pub(crate) server_run: String,
-    /// Whether the schema was created with [`Leases::Row`](crate::Leases::Row), which disables
-    /// crash detection for leases.
+    /// Whether the schema was created with `leases=row`, which disables crash detection for leases.
     pub(crate) row_leases: bool,
 }
 
@@ -147,7 +143,7 @@ pub(crate) async fn read_identity(
     }
 
     data_check.in_new_session(session).await.map_err(failed)?;
-    let statement = schema.sql(if data_check.has_watches() { IDENTITY } else { IDENTITY_V4 });
+    let statement = schema.sql(IDENTITY);
     let rows = session.client().query_typed(&session.tag(&statement), &[]).await.map_err(failed)?;
     let Some(row) = rows.first() else {
         return Err(ConnectError::Failed {
@@ -159,7 +155,7 @@ pub(crate) async fn read_identity(
 
     let quarantine = Duration::from_millis(unsigned(row.get(4)));
     if !quarantine.is_zero() && data_check.should_explain(row.get(0)) {
-        let advice = if !data_check.is_version_3() && is_new_schema(session, schema).await {
+        let advice = if is_new_schema(session, schema).await {
             " (if no process can still hold a lease, `trust_empty_store` skips this wait for a new \
              schema)"
         } else {
@@ -220,8 +216,7 @@ fn check_max_ttl(
     Ok(())
 }
 
-/// Returns whether the quarantine is known to be that of a new or emptied schema. A version 3 schema
-/// doesn't record the cause.
+/// Returns whether the quarantine is known to be that of a new or emptied schema.
 async fn is_new_schema(session: &Session, schema: &Schema) -> bool {
     let statement =
         session.tag(&schema.sql("select from {schema}.store_status() where cause = 'empty'"));

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use coordinator_backend_kit::StoreInfo;
-use coordinator_core::trust::DEFAULT_TTL;
-use coordinator_core::{Guarantee, Guarantees, StoreId};
+use coordinator_core::{DEFAULT_TTL, Guarantee, Guarantees, StoreId};
 
 use crate::connections::Connections;
 use crate::guarantees;
@@ -29,12 +28,16 @@ fn sees_dead_holders(guarantees: Guarantees, connections: &Connections) -> Guara
     let guarantee = Guarantee::SeesDeadHolders;
     if connections.waits_for_ttl() {
         let remedy =
-            "use `Takeover::Evidence`, with a schema that was not created with `Leases::Row`";
+            "use `Takeover::Evidence`, with a schema that was not created with `leases=row`";
         return guarantees.missing(
             guarantee,
             "takeovers wait for a dead holder's TTL to expire",
             remedy,
         );
+    }
+    if connections.facts().settings.is_some_and(|settings| !settings.counts_terminations) {
+        let found = "Postgres 14 can't tell a terminated session from a crash";
+        return guarantees.missing(guarantee, found, "upgrade to Postgres 15 or later");
     }
     // P18
     if !connections.reports.covers_ttl(DEFAULT_TTL) {

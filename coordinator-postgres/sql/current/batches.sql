@@ -1,7 +1,7 @@
 -- A shard's next IDs in an application's table, claimed and saved in the application's own
 -- transaction (C6 to C8). The bound and its generation come from `poll_event_table`.
 
--- Fences a shard, and returns `POSITION:ID,ID,…`: the position to save afterward, and the shard's
+-- Fences a shard, and returns `POSITION:ID,ID,...`: the position to save afterward, and the shard's
 -- next IDs up to `bound`. The caller has locked the table before taking its snapshot (C6).
 --
 -- `key_column` and `expression` are empty unless they choose the shard. `idle_timeout` is in

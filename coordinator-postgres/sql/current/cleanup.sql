@@ -41,31 +41,20 @@ begin
     if quarantine > 0 then
         return;
     end if;
-    -- Recreate the session marker if a crash removed it, so that version 1 leases can eventually
-    -- expire.
-    perform {schema}.session_identity();
-    -- Lock names come last, so that their batches don't repeat the other steps.
-    if exists (select from {schema}.name_sweep as s where s.general_page is not null) then
-        gone := {schema}.sweep_lease_rows(most);
-    else
-        gone := {schema}.sweep_keyspaces(most);
-        select * into groups from {schema}.sweep_groups(20, quarantine);
-        more := gone >= most or groups.more;
-        gone := gone + groups.gone;
-        if not more then
-            gone := gone + {schema}.sweep_leases(most);
-        end if;
-    end if;
-    more := more or exists (select from {schema}.name_sweep as s where s.general_page is not null);
+    gone := {schema}.sweep_keyspaces(most);
+    select * into groups from {schema}.sweep_groups(20, quarantine);
+    more := gone >= most or groups.more;
+    gone := gone + groups.gone;
     if more then
         update {schema}.swept set at = '-infinity';
+    else
+        perform {schema}.sweep_stale_rows();
     end if;
 end $$;
 
--- Deletes waiters, processes and spilled payloads that have been stale for an hour, then unused
--- lock names.
-create or replace function {schema}.sweep_leases(most integer)
-returns bigint language plpgsql volatile as $$
+-- Deletes waiters, processes and spilled payloads that have been stale for an hour.
+create or replace function {schema}.sweep_stale_rows()
+returns void language plpgsql volatile as $$
 declare
     old timestamptz := clock_timestamp() - interval '1 hour';
 begin
@@ -75,24 +64,11 @@ begin
         -- a liveness proof.
         and (p.version < 9223372036854775807 and (p.lock is null or p.dead)
             or p.server_start <> pg_catalog.pg_postmaster_start_time());
+    delete from {schema}.process_sessions as s
+        where not exists (select from {schema}.process as p where p.lock = s.lock);
     -- These payloads were published from SQL. Rust clients delete their own payloads after a
     -- minute.
     delete from {schema}.spill as s where s.at < old;
-    return {schema}.sweep_lease_rows(most);
-end $$;
-
--- Deletes the next batch of unused lock names on behalf of `sweep`, so that older clients follow
--- the same rules. Ignores `most`, because a limit on deleted rows doesn't limit the rows read.
-create or replace function {schema}.sweep_lease_rows(most integer)
-returns bigint language plpgsql volatile as $$
-declare
-    batch record;
-begin
-    select * into batch
-        from {schema}.name_batch((select s.general_page from {schema}.name_sweep as s));
-    insert into {schema}.name_sweep (general_page) values (batch.next_page)
-        on conflict (one) do update set general_page = excluded.general_page;
-    return {schema}.delete_free_names(batch.first, batch.last);
 end $$;
 
 -- Deletes completed claim announcements, and assignments that have no members or checkpoints and
@@ -241,7 +217,7 @@ $$;
 -- table was small would otherwise read the whole table in every batch.
 --
 -- `has_more` is true until the round is complete, and `shortened` counts the rows corrected after a
--- clock step. `large_tables` is always empty, so that older clients skip `compact_table`.
+-- clock step. `large_tables` is always empty.
 create or replace function {schema}.sweep_names(
     advisory_key bigint, interval_ms bigint, out deleted_rows bigint, out has_more boolean,
     out shortened bigint, out large_tables text[]
@@ -275,9 +251,6 @@ begin
     end if;
     select * into batch from {schema}.name_batch(progress.next_page);
     if progress.next_page is null then
-        -- Recreate the session marker if a crash removed it, so that version 1 leases can
-        -- eventually expire.
-        perform {schema}.session_identity();
         shortened := {schema}.shorten_members();
     end if;
     shortened := shortened + {schema}.shorten_leases(array(
@@ -295,7 +268,7 @@ begin
             select e.id from {schema}.handed_off as e for update skip locked));
         delete from {schema}.lease_watch as w where w.id = any (array(
             select e.id from {schema}.lease_watch as e
-            where e.id <> {schema}.all_leases() and {schema}.is_watch_over(e.keep_until)
+            where {schema}.is_watch_over(e.keep_until)
             for update skip locked));
     end if;
 end $$;
@@ -316,7 +289,6 @@ declare
     fences uuid[];
     picked uuid[];
     tokens bigint[];
-    affected bigint;
     deleted_rows bigint := 0;
 begin
     delete from {schema}.lease_waiter as w where w.ctid = any (array(
@@ -345,11 +317,11 @@ begin
         select f.id from {schema}.fence as f
         where f.ctid >= first and f.ctid < last and f.token < old
             and f.id not in (select unnest(leases))
-            and {schema}.is_spent(f.id, old, before)
+            and {schema}.is_unused_fence(f.id, old)
         for update skip locked
     );
     with deleted as (delete from {schema}.fence as f
-        where f.id = any (fences) and {schema}.is_spent(f.id, old, before) returning f.token)
+        where f.id = any (fences) and {schema}.is_unused_fence(f.id, old) returning f.token)
         select tokens || array_agg(deleted.token) into tokens from deleted;
 
     -- A fence's dependent rows may be on pages that earlier batches covered, so also look them up
@@ -373,44 +345,16 @@ begin
         on conflict (one) do update set highest = greatest(d.highest, excluded.highest);
     update {schema}.deleted_token set leases_lost = false
         where leases_lost and {schema}.quarantine() = 0;
-
-    delete from {schema}.beat as b where b.id = any (array(
-        select b.id from {schema}.beat as b
-        where b.id = any (fences || array(
-            select id from {schema}.beat where ctid >= first and ctid < last
-        )) and b.at < before
-            and not exists (select from {schema}.fence as f where f.id = b.id)
-        for update skip locked
-    ));
-    get diagnostics affected = row_count;
-    deleted_rows := deleted_rows + affected;
-    delete from {schema}.pulse as p where p.id = any (array(
-        select p.id from {schema}.pulse as p
-        where p.id = any (fences || array(
-            select id from {schema}.pulse where ctid >= first and ctid < last
-        )) and p.at < before
-            and not exists (select from {schema}.fence as f where f.id = p.id)
-        for update skip locked
-    ));
-    get diagnostics affected = row_count;
-    return deleted_rows + affected + pg_catalog.cardinality(tokens);
+    return deleted_rows + pg_catalog.cardinality(tokens);
 end $$;
 
--- Returns whether a key's fence can be deleted: its token is below `old`, it has no lease row or
--- announced takeover, and any version 1 lease ended before `before`.
-create or replace function {schema}.is_spent(the_id uuid, old bigint, before timestamptz)
+-- Returns whether a key's fence can be deleted: its token is below `old`, and it has no lease row or
+-- announced takeover.
+create or replace function {schema}.is_unused_fence(the_id uuid, old bigint)
 returns boolean language sql stable as $$
     select f.token < old
         and not exists (select from {schema}.row_lease as r where r.id = f.id)
         and not exists (select from {schema}.closing as c where c.id = f.id and c.token >= old)
-        and case
-            when f.path = 'row' then true
-            when f.released then f.released_at < before
-            else f.ttl * interval '1 millisecond' + coalesce(
-                (select b.at from {schema}.beat as b where b.id = f.id and b.token = f.token),
-                (select s.at from {schema}.session_marker as s)
-            ) < before
-        end
     from {schema}.fence as f where f.id = the_id
 $$;
 
@@ -423,8 +367,7 @@ $$;
 create or replace function {schema}.name_tables()
 returns setof pg_catalog.regclass language sql stable as $$
     select unnest(array[
-        '{schema}.row_lease', '{schema}.fence', '{schema}.closing', '{schema}.lease_waiter',
-            '{schema}.beat', '{schema}.pulse'
+        '{schema}.row_lease', '{schema}.fence', '{schema}.closing', '{schema}.lease_waiter'
     ]::pg_catalog.regclass[])
 $$;
 

@@ -1,6 +1,5 @@
--- This directory is the source of every function in the schema, grouped by topic. To change or add
--- one, edit these files and run `cargo xtask sql`, which generates the next migration. Tables,
--- types and views are defined only in the migrations. See `../README.md` for the workflow.
+-- This directory defines every function in the schema, grouped by topic. The tables are in
+-- `../install`, and `../README.md` explains how to change them.
 --
 -- `{schema}` stands for the quoted schema name. IDs such as P20 refer to
 -- `docs/internals/protocols.md`.
@@ -20,15 +19,15 @@
 --   quarantine.sql     a quarantine's length and cause, and the operator's settings
 --   cleanup.sql        deleting obsolete rows
 --   common.sql         shared helpers
---   compatibility.sql  support for older releases
+--   version.sql        the schema's version, and what earlier releases call
 --
--- Released names can't change, because older clients use them. New SQL should use the terms on the
--- right.
+-- The names of tables, and of the functions and parameters that the previous release uses, can't
+-- change. New SQL should use the terms on the right.
 --
 --   alone              the advisory lock key that serializes cleanup
 --   answer, told       a result (in `heartbeat`, `told_*` is the member's report)
 --   attempt            claim ID
---   beat               a heartbeat number; also the table of version 1 renewals
+--   beat               a heartbeat number
 --   begun              a new incarnation
 --   bell               notification ID (in `ring`, the notification kind)
 --   birth              a random part of the store identity, regenerated after data loss
@@ -49,7 +48,7 @@
 --   moment             the current time, usually read after locking
 --   most               row limit
 --   named              referenced by an assignment
---   old program        a client built for schema version 1
+--   old_lock           the name lock: an advisory lock that stands in for a new lease's row lock
 --   patience           timeout in milliseconds
 --   place              1-based array index
 --   rehearse           warm up the plan cache

@@ -190,6 +190,9 @@ begin
     current_identity := continuity.current_identity;
     current_position := continuity.current_position;
     is_quarantined := {schema}.quarantine() > 0;
+    -- A lone process has no watcher to do this.
+    perform {schema}.track_sessions(s.lock) from {schema}.process_sessions as s
+        where s.pids @> array[pg_catalog.pg_backend_pid()];
 
     clock := {schema}.clock_micros(clock_timestamp());
     if earliest_clock > {schema}.clock_micros({schema}.near_future()) then
@@ -260,9 +263,6 @@ begin
             update {schema}.identity set since = clock_timestamp();
             update {schema}.deleted_token set leases_lost = true;
             perform {schema}.record_quarantine(coalesce(known_cause, 'server-changed'));
-        elsif not {schema}.caller_checks_writes() then
-            -- An older version can't tell whether its writes are missing (I10).
-            perform {schema}.restore_full_quarantine(null);
         end if;
         update {schema}.provenance as p set former_clusters = p.former_clusters || known_cluster
             where known_cluster <> all (p.former_clusters
@@ -399,7 +399,6 @@ set jit = off set enable_seqscan = off as $$
 declare
     longest constant interval := {schema}.max_ttl();
     changed uuid[];
-    legacy_ids uuid[];
 begin
     changed := array(
         select r.id from {schema}.row_lease as r
@@ -418,20 +417,7 @@ begin
         )),
         released_at = case when r.released then clock_timestamp() end
     where r.id = any (changed);
-    -- Version 1 clients keep these timestamps in two other tables.
-    legacy_ids := array(
-        select f.id from {schema}.fence as f
-            where f.id = any (ids) and f.released_at - longest > {schema}.near_future()
-        order by f.id for no key update skip locked
-    );
-    update {schema}.fence as f set released_at = clock_timestamp() where f.id = any (legacy_ids);
-    changed := changed || legacy_ids;
-    legacy_ids := array(
-        select b.id from {schema}.beat as b where b.id = any (ids) and b.at > {schema}.near_future()
-        order by b.id for no key update skip locked
-    );
-    update {schema}.beat as b set at = clock_timestamp() where b.id = any (legacy_ids);
-    return pg_catalog.cardinality(changed || legacy_ids);
+    return pg_catalog.cardinality(changed);
 end $$;
 
 -- Shortens member expiries after the clock was set back. Also resets tombstone timestamps that are
@@ -444,8 +430,6 @@ declare
     affected bigint;
     changed bigint := 0;
 begin
-    -- After a crash, the age of a version 1 lease is measured from this marker.
-    update {schema}.session_marker set at = clock_timestamp() where at > {schema}.near_future();
     for the_group in
         select g.id from {schema}.member_group as g where g.id in (
             select m.group_id from {schema}.member as m

@@ -49,8 +49,7 @@ begin
                 checked_at := clock_timestamp();
                 if lease.released then
                     result := {schema}.row_look(lease_id, lease_key, checked_at);
-                    exit single when result.owner = claimer or not exists (
-                        select from {schema}.fence as f where f.id = lease_id and f.path = 'row');
+                    exit single when result.owner = claimer;
                 elsif lease.expires_at > checked_at and not exists (
                     select from {schema}.process as p where p.instance = lease.instance and p.dead
                 ) then
@@ -79,14 +78,13 @@ begin
             may_be_queued := true;
         end if;
 
-        -- Version 1 clients write their tokens under this lock, so take it first (P21).
-        exit single when not pg_catalog.pg_try_advisory_xact_lock(old_lock);
         if lease_row is null then
+            exit single when not pg_catalog.pg_try_advisory_xact_lock(old_lock);
             perform from {schema}.fence as f where f.id = lease_id;
             exit single when found;
         else
             select f.ctid, greatest(f.token, last_token) into fence_row, last_token
-                from {schema}.fence as f where f.id = lease_id and f.path = 'row'
+                from {schema}.fence as f where f.id = lease_id
                 for update skip locked;
             exit single when not found;
         end if;
@@ -117,8 +115,7 @@ begin
             where r.ctid = lease_row;
             update {schema}.fence as f set
                 token = result.token, owner = claimer, instance = claim_instance,
-                attempt = claim_attempt, ttl = ttl_micros / 1000, released = false,
-                released_at = null, next = null, memory_identity = store.memory, lock = null,
+                attempt = claim_attempt, ttl = ttl_micros / 1000, memory_identity = store.memory,
                 session_identity = case when proves then '' else 'unproven' end
             where f.ctid = fence_row;
         end if;
@@ -170,9 +167,6 @@ begin
     update {schema}.row_lease as r
         set released = true, released_at = clock_timestamp(), next = reserved_for
         where r.ctid = lease_row;
-    if reserved_for is not null then
-        perform {schema}.release_to_old_programs(lease_id);
-    end if;
     perform pg_catalog.set_config('synchronous_commit', 'off', true);
     perform from {schema}.watches_on(lease_id);
     if found then
@@ -183,7 +177,8 @@ end $$;
 
 -- Acquires a batch of leases (R1). New tokens exceed `floors`. If `waits_out` is set, a dead
 -- holder's lease can't be taken over until it expires. `proves` is true if the caller's sessions
--- can prove its liveness.
+-- can prove its liveness. `old_locks` are the name locks, which stand in for the row lock of a
+-- lease that has no row yet (P28).
 --
 -- Verdicts:
 --   'granted'       acquired with `token`, and the fence is raised
@@ -277,12 +272,8 @@ begin
     ) select array_agg(written.id) into granted from written;
     if granted is not null then
         fenced := {schema}.raise_fences(granted, moment, proves);
-        -- If the advisory lock is taken, a watch on a new lease may be starting right now (P28).
-        perform {schema}.ring('l', a.id) from unnest(ids, old_locks) as a (id, old_lock) where case
-            when a.id <> all (granted) then false
-            when pg_catalog.pg_try_advisory_xact_lock(a.old_lock) then {schema}.is_watched(a.id)
-            else true
-        end;
+        perform {schema}.ring('l', lease) from unnest(granted) as lease
+            where {schema}.is_watched(lease);
     end if;
     return query select a.place, case
             when a.verdict <> 'granted' or (r.instance, r.attempt) = (a.claimer, a.attempt)
@@ -307,7 +298,7 @@ end $$;
 --   'was_released'  this claim was already granted and released
 --   'held'          another claim holds the lease
 --   'kept'          reserved for another waiter
---   'busy'          a version 1 client is about to acquire it
+--   'busy'          the lease has no row yet, and its name lock is taken
 --   'quarantined'   no grants for another `quarantine` milliseconds
 --   'numbers'       no more tokens are available
 create or replace function {schema}.answer_claim(
@@ -331,27 +322,21 @@ begin
         or not {schema}.holder_is_dead(the_id)) then
         told := {schema}.row_look(the_id, known.key, moment);
         return;
-    elsif its_fence.path is distinct from 'row'
-        or not pg_catalog.pg_try_advisory_xact_lock(old_lock) then
-        told := {schema}.held_by_old_program(the_id, claimer, old_lock);
-    end if;
-    if told.verdict is not null then
-        return;
+    elsif known.id is null and not pg_catalog.pg_try_advisory_xact_lock(old_lock) then
+        told.verdict := 'busy';
     elsif quarantine > 0 then
         told.verdict := 'quarantined';
         told.quarantine := quarantine;
-    elsif known.released and its_fence.path = 'row' and known.released_at
-        + interval '1 second' > moment
+    elsif known.released and known.released_at + interval '1 second' > moment
         and known.next is not null
         and (known.next <> claimer
             or {schema}.is_anothers_turn(the_id, claimer, its_instance, its_attempt))
     then
         told := {schema}.row_look(the_id, known.key, moment);
     else
-        -- Reread the fence, because a version 1 client may have held the lease in the meantime.
         told.token := {schema}.next_number(greatest(
             known.token,
-            (select f.token from {schema}.fence as f where f.id = the_id),
+            its_fence.token,
             (select c.token from {schema}.closing as c where c.id = the_id)
         ), its_floor);
         told.verdict := case when told.token is null then 'numbers' else 'granted' end;
@@ -395,10 +380,9 @@ begin
                 or not exists (select from {schema}.fence as f where f.id = r.id))
             on conflict (id) do update set
                 token = excluded.token, owner = excluded.owner, instance = excluded.instance,
-                attempt = excluded.attempt, ttl = excluded.ttl, released = false,
-                released_at = null, next = null, path = excluded.path,
+                attempt = excluded.attempt, ttl = excluded.ttl,
                 session_identity = excluded.session_identity,
-                memory_identity = excluded.memory_identity, lock = null
+                memory_identity = excluded.memory_identity
             returning f.id
     ) select coalesce(array_agg(written.id), '{}') into raised from written;
     if pg_catalog.cardinality(raised) < pg_catalog.cardinality(granted) then
@@ -455,9 +439,8 @@ begin
         {schema}.session_identity(), {schema}.memory()
     ) on conflict (id) do update set
         token = excluded.token, owner = excluded.owner, instance = excluded.instance,
-        attempt = excluded.attempt, ttl = excluded.ttl, released = false, released_at = null,
-        next = null, path = excluded.path, session_identity = excluded.session_identity,
-        memory_identity = excluded.memory_identity, lock = null
+        attempt = excluded.attempt, ttl = excluded.ttl,
+        session_identity = excluded.session_identity, memory_identity = excluded.memory_identity
     where f.token < excluded.token;
     return 'raised';
 end $$;
@@ -628,8 +611,6 @@ begin
             and not r.released and r.expires_at > clock_timestamp()
         returning r.id
     ) select array_agg(freed.id) into freed from freed;
-    perform {schema}.release_to_old_programs(r.id) from {schema}.row_lease as r
-        where r.id = any (freed) and r.next is not null;
     perform {schema}.ring('l', lease) from unnest(freed) as lease where {schema}.is_watched(lease);
     return query select a.place, case
             when a.id = any (freed) and (r.instance, r.token) = (a.instance, a.token)
@@ -641,7 +622,7 @@ begin
         left join {schema}.row_lease as r on r.id = a.id;
 end $$;
 
--- Returns the state of a lease, including one held by a version 1 client.
+-- Returns the state of a lease.
 --
 -- Verdicts:
 --   'held'  `owner` holds it for another `free_in`
@@ -652,10 +633,11 @@ create or replace function {schema}.lease_holder(
 )
 language plpgsql volatile as $$
 begin
-    told := {schema}.held_by_old_program(the_id, null, null);
-    if told.verdict is null then
-        told := {schema}.row_holder(the_id, the_key);
+    -- A pooler can route this read to a standby, whose answer may be stale.
+    if pg_catalog.pg_is_in_recovery() then
+        raise exception 'this server is a standby' using errcode = 'read_only_sql_transaction';
     end if;
+    told := {schema}.row_holder(the_id, the_key);
 end $$;
 
 -- Returns a 'held' row for each of the leases that has a holder, like `lease_holder`.
@@ -670,18 +652,10 @@ set enable_hashjoin = off set enable_mergejoin = off as $$
 declare
     moment constant timestamptz := clock_timestamp();
 begin
-    return query with asked as materialized (
-        select a.id, a.place, r.token, r.owner, r.instance, r.expires_at
+    return query select a.place, 'held'::text, r.token, r.owner, r.instance,
+            {schema}.microseconds(r.expires_at - moment), null::bigint
         from unnest(ids) with ordinality as a (id, place)
-        left join {schema}.row_lease as r on r.id = a.id and not r.released and r.expires_at > moment
-    ), old as materialized (
-        select a.id, a.place from asked as a join {schema}.fence as f on f.id = a.id
-        where a.token is null and f.path <> 'row' and not f.released
-    ) select a.place, 'held'::text, a.token, a.owner, a.instance,
-            {schema}.microseconds(a.expires_at - moment), null::bigint
-        from asked as a where a.token is not null
-    union all select o.place, h.verdict, h.token, h.owner, h.instance, h.free_in, null::bigint
-        from old as o, {schema}.held_by_old_program(o.id, null, null) as h where h.verdict = 'held';
+        join {schema}.row_lease as r on r.id = a.id and not r.released and r.expires_at > moment;
 end $$;
 
 -- Has the effects of a grant and a release on the leases that are released or unknown, and returns
@@ -708,7 +682,7 @@ begin
     from (
         select r.ctid as lease_row, f.ctid as fence_row, greatest(r.token, f.token) as token
         from {schema}.row_lease as r, {schema}.fence as f
-        where r.id = any (ids) and r.released and f.id = r.id and f.path = 'row'
+        where r.id = any (ids) and r.released and f.id = r.id
         for update skip locked
     ) as l;
     moment := clock_timestamp();
@@ -812,21 +786,14 @@ begin
         told.verdict := case when found then 'taken' else 'busy' end;
         return;
     end if;
-    if {schema}.is_freed_by_old_program(the_id) then
-        told.verdict := 'busy';
-        return;
-    end if;
-    told := {schema}.held_by_old_program(the_id, claimer, old_lock);
-    if told.verdict is null then
-        told := {schema}.row_holder(the_id, the_key);
-        if told.verdict = 'kept' and told.owner = claimer
-            and not {schema}.is_anothers_turn(the_id, claimer, its_instance, its_attempt)
-            or told.verdict = 'held' and not waits_out and told.instance <> its_instance
-                and {schema}.quarantine() = 0
-                and {schema}.holder_is_dead(the_id)
-        then
-            told.verdict := 'free';
-        end if;
+    told := {schema}.row_holder(the_id, the_key);
+    if told.verdict = 'kept' and told.owner = claimer
+        and not {schema}.is_anothers_turn(the_id, claimer, its_instance, its_attempt)
+        or told.verdict = 'held' and not waits_out and told.instance <> its_instance
+            and {schema}.quarantine() = 0
+            and {schema}.holder_is_dead(the_id)
+    then
+        told.verdict := 'free';
     end if;
     if told.verdict in ('held', 'kept') then
         insert into {schema}.lease_waiter as w (id, instance, attempt, owner, bell, until)

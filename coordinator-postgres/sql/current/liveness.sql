@@ -1,9 +1,9 @@
--- Crash detection (P12 to P18).
+-- Crash detection (P12 to P18, P32).
 --
 -- Each process holds a shared advisory lock on its control and listener sessions, and records it in
--- `process`. If a recorded lock is free, both sessions have closed and the process is considered
--- dead. Processes form a ring, ordered by lock key, in which each process waits on the next
--- process's lock.
+-- `process`. If a recorded lock is free, both sessions have closed, and the process is considered
+-- dead unless an administrator may have terminated them. Processes form a ring, ordered by lock key,
+-- in which each process waits on the next process's lock.
 
 -- Records the liveness lock for all of a process's instances, or withdraws it if `the_lock` is
 -- null. If `seen_members` is set, the proof also covers the process's members.
@@ -36,7 +36,7 @@ begin
     -- Drop instances that the process no longer reports.
     delete from {schema}.process as p
         where p.backend = the_backend and p.version < the_version and p.instance <> all (instances);
-    -- Copy the proof to the member rows, where version 1 clients look for it.
+    -- Copy the proof to the member rows, where `end_dead_members` and `bury_if_dead` look for it.
     perform from {schema}.member as m where m.instance = any (instances) and m.ended_at is null
         order by m.group_id, m.member_id, m.incarnation for update;
     update {schema}.member as m set lock_key = p.lock,
@@ -44,7 +44,65 @@ begin
                 then run end
         from {schema}.process as p
         where p.instance = m.instance and m.instance = any (instances) and m.ended_at is null;
+    perform {schema}.track_sessions(the_lock) where the_lock is not null;
     return next;
+end $$;
+
+-- Returns a value that changes whenever a session of this database is terminated, or its statistics
+-- are reset. It is null on Postgres 14, which counts terminations after a delay.
+create or replace function {schema}.terminations() returns text language plpgsql volatile as $$
+begin
+    perform pg_catalog.pg_stat_clear_snapshot();
+    return (select pg_catalog.concat_ws('/', pg_catalog.pg_stat_get_db_sessions_killed(d.oid),
+            extract(epoch from pg_catalog.pg_stat_get_db_stat_reset_time(d.oid)))
+        from pg_catalog.pg_database as d where d.datname = pg_catalog.current_database()
+            and pg_catalog.current_setting('server_version_num')::integer >= 150000);
+end $$;
+
+-- Records the sessions that hold a liveness lock, and that no termination so far has freed it (P32).
+-- This only writes for a new lock, or after a termination.
+create or replace function {schema}.track_sessions(the_lock bigint)
+returns void language plpgsql volatile as $$
+declare
+    -- Read this first. A session releases its locks before it is counted, so the value doesn't include
+    -- any session that still holds the lock below.
+    counted constant text := {schema}.terminations();
+begin
+    if exists (select from {schema}.process_sessions as s
+        where s.lock = the_lock and s.terminations is not distinct from counted)
+    then
+        return;
+    end if;
+    insert into {schema}.process_sessions (lock, pids, terminations)
+        select the_lock, array_agg(l.pid), counted from pg_catalog.pg_locks as l
+        where l.locktype = 'advisory' and l.objsubid = 1 and l.mode = 'ShareLock' and l.granted
+            and (l.classid::bigint << 32 | l.objid::bigint) = the_lock
+        having count(*) > 0
+        on conflict (lock) do update set terminations = excluded.terminations;
+end $$;
+
+-- Returns whether the sessions that held a free liveness lock ended without being terminated (P32).
+create or replace function {schema}.has_exited(the_lock bigint)
+returns boolean language plpgsql volatile as $$
+declare
+    gives_up_at constant timestamptz := clock_timestamp() + interval '1 second';
+    tracked {schema}.process_sessions;
+begin
+    select * into tracked from {schema}.process_sessions as s where s.lock = the_lock;
+    if tracked.terminations is null then
+        return false;
+    end if;
+    -- A session is counted before it leaves `pg_stat_activity`, but after it has released its locks.
+    loop
+        perform pg_catalog.pg_stat_clear_snapshot();
+        exit when not exists (
+            select from unnest(tracked.pids) as s (pid), pg_catalog.pg_stat_get_activity(s.pid));
+        if clock_timestamp() > gives_up_at then
+            return false;
+        end if;
+        perform pg_catalog.pg_sleep(0.001);
+    end loop;
+    return {schema}.terminations() = tracked.terminations;
 end $$;
 
 -- Notifies the previous process in the ring to start watching this one. Call it in a separate
@@ -106,6 +164,8 @@ begin
         if is_free then
             -- Allow more time for the row locks needed to handle the crash.
             perform pg_catalog.set_config('lock_timeout', patience::text, true);
+        else
+            perform {schema}.track_sessions(the_lock);
         end if;
         has_died := is_free and {schema}.process_died(the_lock);
         exit when is_free or clock_timestamp() >= ends_at;
@@ -126,6 +186,8 @@ begin
 end $$;
 
 -- Marks a process as dead and notifies the waiters for its leases. Returns whether any row changed.
+-- If its sessions may have been terminated, withdraws its proof instead, so that its leases and
+-- members expire by TTL and the ring moves on (P32).
 --
 -- The caller must already hold `the_lock`. A process reports a change of lock before releasing the
 -- old one, so this can't match a live process that has switched to a new lock. Lease rows are left
@@ -136,6 +198,13 @@ declare
     gone uuid[];
 begin
     perform pg_catalog.set_config('synchronous_commit', 'off', true);
+    if not exists (select from {schema}.process as p where p.lock = the_lock and not p.dead) then
+        return false;
+    elsif not {schema}.has_exited(the_lock) then
+        update {schema}.process as p set lock = null where p.lock = the_lock and not p.dead;
+        delete from {schema}.process_sessions as s where s.lock = the_lock;
+        return false;
+    end if;
     with dead as (
         update {schema}.process as p set dead = true
             where p.lock = the_lock and not p.dead
@@ -220,6 +289,12 @@ begin
     if not pg_catalog.pg_try_advisory_xact_lock(life.lock_key) then
         return false;
     end if;
+    if not exists (select from {schema}.process as p
+        where p.instance = life.instance and p.lock = life.lock_key and p.dead)
+        and not {schema}.has_exited(life.lock_key)
+    then
+        return false;
+    end if;
     perform {schema}.bury(
         the_group, the_member, the_life, case when life.evicted then 'evicted' else 'died' end,
             moment, moment
@@ -236,6 +311,8 @@ declare
 begin
     insert into {schema}.process (instance, backend, version, lock, silence, server_start)
         values (none, none, 1, spare, 0, pg_catalog.pg_postmaster_start_time());
+    insert into {schema}.process_sessions (lock, pids, terminations)
+        values (spare, '{0}', {schema}.terminations());
     insert into {schema}.row_lease (id, key, owner, instance, attempt, token, expires_at, memory)
         values (none, '', '', none, 1, 1, clock_timestamp() + interval '1 minute', '');
     insert into {schema}.lease_waiter (id, instance, attempt, owner, bell, until)

@@ -154,7 +154,8 @@ returns setof {schema}.member_census language sql stable as $$
 $$;
 
 -- Extends a member's TTL and stores its latest report and profile. Locks the group only if either
--- changed. Heartbeats are accepted during a quarantine.
+-- changed. Heartbeats are accepted during a quarantine. The result has the group's versions but no
+-- members, which `members_since` returns, so `known_*` and `wants_reports` are unused.
 --
 -- Verdicts:
 --   'alive'    accepted
@@ -228,10 +229,6 @@ begin
         where m.group_id = the_group and m.member_id = the_member and m.incarnation = the_life
             -- Don't overwrite a newer heartbeat, which may have withdrawn the liveness proof (G5).
             and m.beat < its_beat;
-        if is_direct is distinct from life.direct and is_direct is not null then
-            -- The member can be watched again. Notify without bumping the versions.
-            perform {schema}.ring('m', the_group);
-        end if;
         if new_report then
             update {schema}.member as m set
                 report_keyspaces = told_keyspaces, report_seen = merged,
@@ -251,22 +248,12 @@ begin
         update {schema}.member as m set direct = null
             where m.group_id = the_group and m.member_id = the_member and m.incarnation = the_life;
     end if;
-    -- Only version 1 clients pass their versions. A generic plan would scan the group before it
-    -- evaluates the join condition below, so return early for all other clients (G9).
-    if known_members is null and known_reports is null then
-        answer := {schema}.bare_answer('alive', null, told.memory);
-        for answer.members, answer.reports in
-            select g.members, g.reports from {schema}.member_group as g where g.id = the_group
-        loop
-            return next answer;
-        end loop;
-        return;
-    end if;
-    return query select 'alive', null::bigint, told.memory, null::bigint, g.members, g.reports, l.*
-        from {schema}.member_group as g
-        left join lateral {schema}.lives(the_group, moment, null, null) as l
-            on g.members <> known_members or (wants_reports and g.reports <> known_reports)
-        where g.id = the_group;
+    answer := {schema}.bare_answer('alive', null, told.memory);
+    for answer.members, answer.reports in
+        select g.members, g.reports from {schema}.member_group as g where g.id = the_group
+    loop
+        return next answer;
+    end loop;
 end $$;
 
 -- Returns the members that changed since the caller's versions, plus all due members and `own`.
@@ -519,26 +506,6 @@ begin
         );
     end if;
 end $$;
-
--- Returns a group's members as of the caller's snapshot, optionally filtered by name and
--- incarnation.
-create or replace function {schema}.lives(
-    the_group uuid, moment timestamptz, the_member uuid, the_life bigint
-)
-returns setof {schema}.member_view language sql stable as $$
-    select m.name, m.incarnation, m.instance, m.fixed, m.evicted, m.ttl, m.beat,
-        case when m.ended_at is not null then 'ended' when m.expires_at <= moment then 'due'
-            else 'live' end,
-        case when m.ended_at is not null
-            then greatest(0, {schema}.microseconds(moment - m.ended_at))
-            else least(m.ttl, greatest(0, {schema}.microseconds(m.expires_at - moment))) end,
-        m.reason, m.flaps, m.metadata, m.zone, m.weight, m.keyspaces, m.format,
-        m.report_keyspaces, m.report_seen, m.report_draining
-    from {schema}.member as m
-    where m.group_id = the_group
-        and (the_member is null or m.member_id = the_member)
-        and (the_life is null or m.incarnation = the_life)
-$$;
 
 -- Builds a response with a verdict but no members.
 create or replace function {schema}.bare_answer(verdict text, quarantine bigint, memory text)

@@ -148,7 +148,7 @@ begin
     perform {schema}.record_quarantine({schema}.cause_of_change(known.memory, present));
     -- The end of recovery only marks the inherited data if there was a single promotion.
     if not is_running and exists (select from {schema}.lossless_promise)
-        and {schema}.caller_checks_writes() and known.memory = {schema}.previous_timeline(present)
+        and known.memory = {schema}.previous_timeline(present)
     then
         -- Unlike the current position, this one doesn't advance with new writes. It is null if the
         -- server has been restarted since its promotion.
@@ -173,8 +173,6 @@ begin
                 when d.since + d.min_length * interval '1 millisecond' > excluded.since
                 then d.min_length
             end;
-    -- The watches may have been lost too (P29).
-    perform {schema}.watch_all_leases();
 exception when invalid_column_reference then
     -- A restore hasn't added the primary key yet, and may still load a row of its own.
     return;
@@ -200,13 +198,6 @@ returns text language sql immutable as $$
             8, '0'),
         parts[3])
     from pg_catalog.string_to_array(present, '/') as parts
-$$;
-
--- Returns whether the caller checks for missing writes (I10). Older versions call the same
--- functions, and a pooler preserves no settings, so the evidence is a comment in the statement.
-create or replace function {schema}.caller_checks_writes()
-returns boolean language sql volatile as $$
-    select coalesce(pg_catalog.current_query() ~ '/[*] coordinator v[0-9]+ [0-9a-f]+ [*]/$', false)
 $$;
 
 -- Returns whether the promise has shortened a quarantine that would otherwise still be running.

@@ -1,13 +1,13 @@
--- Decides which grants and releases are broadcast (P28, P29).
+-- Decides which grants and releases are broadcast (P28).
 --
 -- A notification wakes every listening session in the database, and its commit holds a server-wide
 -- lock until the flush ends. A change to a lease is therefore only broadcast while it is watched.
 
--- Returns the watches that cover a lease. To decide whether to broadcast a change, read them in a
--- later statement than the one that locks the lease's row, or its advisory lock if it has no row yet.
+-- Returns a lease's watch, if it has one. To decide whether to broadcast a change, read it in a
+-- later statement than the one that locks the lease's row, or its name lock if it has no row yet.
 create or replace function {schema}.watches_on(lease_id uuid)
 returns setof uuid language sql stable as $$
-    select w.id from {schema}.lease_watch as w where w.id in (lease_id, {schema}.all_leases())
+    select w.id from {schema}.lease_watch as w where w.id = lease_id
 $$;
 
 -- Returns whether `watches_on` finds anything, using a new snapshot.
@@ -31,7 +31,6 @@ set jit = off set plan_cache_mode = force_generic_plan set enable_seqscan = off
 set enable_hashjoin = off set enable_mergejoin = off as $$
 #variable_conflict use_column
 declare
-    -- The watch on all leases doesn't count, because it may have started during a change.
     unwatched constant uuid[] := array(select a.id from unnest(ids) as a (id)
         where not exists (select from {schema}.lease_watch as w where w.id = a.id));
     busy uuid[] := '{}';
@@ -44,9 +43,6 @@ begin
             where case
                 when a.id <> all (unwatched) then false
                 when (select true from {schema}.row_lease as r where r.id = a.id) then false
-                -- A version 1 client holds the advisory lock for its whole term, and always notifies.
-                when (select f.path <> 'row' and not f.released from {schema}.fence as f
-                    where f.id = a.id) then false
                 else not pg_catalog.pg_try_advisory_xact_lock_shared(a.advisory_key)
             end
         );
@@ -91,50 +87,3 @@ create or replace function {schema}.is_watch_over(keep_until timestamptz)
 returns boolean language sql stable as $$
     select keep_until not between pg_catalog.now() and pg_catalog.now() + interval '1 minute'
 $$;
-
--- Returns the ID of the watch that covers every lease.
-create or replace function {schema}.all_leases() returns uuid language sql immutable as $$
-    select '00000000-0000-0000-0000-000000000000'::uuid
-$$;
-
--- Broadcasts every change until `unwatch_all_leases` finds no listener that depends on it.
-create or replace function {schema}.watch_all_leases() returns void language plpgsql volatile as $$
-begin
-    -- A new session calls this, so it must not wait for a standby, or for another caller's commit.
-    if pg_catalog.pg_current_xact_id_if_assigned() is null then
-        perform pg_catalog.set_config('synchronous_commit', 'off', true);
-    end if;
-    if pg_catalog.pg_try_advisory_xact_lock(pg_catalog.hashtextextended('{schema}.lease_watch', 0)) then
-        perform {schema}.extend_watches(array[{schema}.all_leases()]);
-    end if;
-exception when invalid_column_reference then
-    -- A restore hasn't added the primary key yet.
-    null;
-end $$;
-
--- Undoes `watch_all_leases` once the older versions are gone. Every listener holds the advisory lock
--- `fleet_lock`, and those that call `watch_leases` also hold `watching_lock`.
-create or replace function {schema}.unwatch_all_leases(fleet_lock bigint, watching_lock bigint)
-returns void language plpgsql volatile as $$
-begin
-    perform pg_catalog.set_config('synchronous_commit', 'off', true);
-    perform from {schema}.lease_watch as w
-        where w.id = {schema}.all_leases() and {schema}.is_watch_over(w.keep_until)
-        for update skip locked;
-    if not found then
-        return;
-    end if;
-    perform from (
-        select l.pid, l.classid::bigint << 32 | l.objid::bigint as key
-        from pg_catalog.pg_locks as l join pg_catalog.pg_database as d on d.oid = l.database
-        where l.locktype = 'advisory' and d.datname = pg_catalog.current_database()
-    ) as held group by held.pid
-        having bool_or(held.key = fleet_lock) and not bool_or(held.key = watching_lock);
-    if found then
-        -- This also limits how often the fleet reads `pg_locks`.
-        update {schema}.lease_watch as w set keep_until = clock_timestamp() + interval '20 seconds'
-            where w.id = {schema}.all_leases();
-    else
-        delete from {schema}.lease_watch as w where w.id = {schema}.all_leases();
-    end if;
-end $$;

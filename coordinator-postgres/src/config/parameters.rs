@@ -5,7 +5,7 @@ use std::time::Duration;
 use coordinator_backend_kit::__private::{FromParameter, Parameter, Query, UrlError, UrlResult};
 use coordinator_core::__private::unquotable_query;
 
-use super::{Cursors, Leases, PostgresConfig, Spill, Takeover};
+use super::{Cursors, PostgresConfig, Spill, Takeover};
 use crate::error::ConnectError;
 use crate::session::split_parameters;
 
@@ -47,16 +47,9 @@ impl PostgresConfig {
                 self.connect_timeout = Duration::MAX;
             }
         }
-        for parameter in query.take_all(&["leases"])? {
-            self.leases =
-                parameter.one_of(&[("advisory", Leases::Advisory), ("row", Leases::Row)])?;
-        }
         for parameter in query.take_all(&["takeover"])? {
-            self.takeover = parameter.one_of(&[
-                ("evidence", Takeover::Evidence),
-                ("wait-out", Takeover::WaitOut),
-                ("immediate", Takeover::Immediate),
-            ])?;
+            self.takeover = parameter
+                .one_of(&[("evidence", Takeover::Evidence), ("wait-out", Takeover::WaitOut)])?;
         }
         for parameter in query.take_all(&["spill"])? {
             self.spill = parameter.one_of(&[
@@ -103,13 +96,13 @@ mod tests {
 
     #[test]
     fn our_parameters_are_applied_and_removed_from_the_url() -> Result<(), ConnectError> {
-        let url = "postgres://me@h/db?schema=billing&sslmode=require&leases=row&direct=true\
+        let url = "postgres://me@h/db?schema=billing&sslmode=require&takeover=wait-out&direct=true\
             &application_name=invoices&connect_timeout=30";
         let config = PostgresConfig::from_url(url)?;
         assert_eq!(config.url, "postgres://me@h/db?sslmode=require");
         assert_eq!(config.schema, "billing");
         assert_eq!(config.application_name, "invoices");
-        assert_eq!(config.leases, Leases::Row);
+        assert_eq!(config.takeover, Takeover::WaitOut);
         assert_eq!(config.direct, Some(true));
         assert_eq!(config.connect_timeout, Duration::from_secs(30));
         Ok(())

@@ -106,9 +106,7 @@ impl SessionFactory {
             read_only::warn_about_standby(&self.target.hosts_for_display());
         }
         let is_pooled = server_info::reject_pooler(&session, &server_info, &self.target).is_err();
-        let version =
-            schema::prepare(session.client(), &self.schema, &self.config, is_pooled).await?;
-        self.data_check.set_schema_version(version);
+        schema::prepare(session.client(), &self.schema, &self.config, is_pooled).await?;
         let setup = self.with_setup_timeout(self.set_up_control(&session, server_info));
         let listener = async {
             if self.config.is_read_only {
@@ -329,10 +327,6 @@ impl SessionFactory {
             format!("listen \"{channel}\""),
             format!("select pg_catalog.pg_advisory_lock_shared({fleet_lock})"),
         ];
-        if self.data_check.has_watches() {
-            let watching = self.schema.watching_lock();
-            statements.push(format!("select pg_catalog.pg_advisory_lock_shared({watching})"));
-        }
         for channel in self.notifier.channels() {
             statements.push(format!("listen {}", quote_identifier(&channel)));
         }

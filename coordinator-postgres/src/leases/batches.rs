@@ -38,9 +38,9 @@ const RENEW: &str = "select place, verdict, quarantine_id, quarantine \
 const RELEASE: &str = "select * from {schema}.release_leases($1, $2, $3, $4)";
 const RELEASE_ONE: &str = "select 1::bigint, {schema}.release_lease($1, $2, $3, $4)";
 const WAIT: &str = "select a.place, l.* from unnest($1, $2, $3, $4, $5, $6, $7, $8) \
-    with ordinality as a (id, key, owner, instance, attempt, notification, ttl, old_lock, place), \
+    with ordinality as a (id, key, owner, instance, attempt, notification, ttl, name_lock, place), \
     lateral {schema}.wait_for_lease(\
-    a.id, a.key, a.owner, a.instance, a.attempt, a.notification, a.ttl, a.old_lock, $9) as l";
+    a.id, a.key, a.owner, a.instance, a.attempt, a.notification, a.ttl, a.name_lock, $9) as l";
 /// Matches on the notification ID (`bell`) because the same claim may have rejoined the queue. A
 /// waiter that is being notified right now is skipped, and its reservation is left to expire.
 const LEAVE: &str = "with leaving as (\
@@ -71,8 +71,8 @@ pub(super) struct Request {
     pub(super) ttl_micros: i64,
     /// The grant's token or, for an acquisition, the highest token that the caller has seen.
     pub(super) token: Option<i64>,
-    /// The advisory lock that schema version 1 clients use for this lease.
-    pub(super) old_lock: i64,
+    /// The advisory lock that stands in for the row lock until the lease has a row (P28).
+    pub(super) name_lock: i64,
     pub(super) successor: Option<String>,
     pub(super) notification_id: Uuid,
     /// Whether the lease being renewed is still within its trust window.
@@ -361,7 +361,7 @@ async fn acquire_one(connections: &Connections, request: &Request) -> Result<Vec
         &request.attempt,
         &request.ttl_micros,
         &request.token,
-        &request.old_lock,
+        &request.name_lock,
         &connections.waits_for_ttl(),
         &(connections.can_prove_liveness().await? && !request.survives_restarts),
     ];
@@ -388,7 +388,7 @@ async fn execute(
     let attempts = || column(requests(), |request| request.attempt);
     let ttls = || column(requests(), |request| request.ttl_micros);
     let tokens = || column(requests(), |request| request.token);
-    let old_locks = || column(requests(), |request| request.old_lock);
+    let name_locks = || column(requests(), |request| request.name_lock);
     let successors = || column(requests(), |request| request.successor.as_deref());
     let notification_ids = || column(requests(), |request| request.notification_id);
     let trusted = || column(requests(), |request| request.trusted);
@@ -404,7 +404,7 @@ async fn execute(
                 &attempts(),
                 &ttls(),
                 &tokens(),
-                &old_locks(),
+                &name_locks(),
                 &connections.waits_for_ttl(),
                 &(connections.can_prove_liveness().await?
                     && !requests().any(|request| request.survives_restarts)),
@@ -422,7 +422,7 @@ async fn execute(
                 &attempts(),
                 &notification_ids(),
                 &ttls(),
-                &old_locks(),
+                &name_locks(),
                 &connections.waits_for_ttl(),
             ],
         ),

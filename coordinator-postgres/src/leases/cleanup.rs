@@ -8,7 +8,6 @@ use coordinator_core::ErrorKind;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
 
-use super::watches;
 use crate::connections::Connections;
 use crate::data_check::warn_about_clock_step;
 use crate::janitor::{lock_key, sleep_with_jitter};
@@ -43,11 +42,6 @@ async fn run(connections: Arc<Connections>) {
             }
             // Outages are reported elsewhere.
             Err(error) => debug!(%error, "cannot delete released lock names"),
-        }
-        if connections.data_check.has_watches()
-            && let Err(error) = watches::unwatch_all(&connections).await
-        {
-            debug!(%error, "cannot check whether older versions are listening");
         }
         sleep_with_jitter(interval).await;
     }

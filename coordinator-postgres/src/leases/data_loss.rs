@@ -10,7 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
 use crate::connections::Connections;
-use crate::data_check::Check;
+use crate::data_check::{CHECK_DATA, Check};
 use crate::store_error::classify;
 
 /// The check interval when there is no listening session to probe.
@@ -81,7 +81,7 @@ async fn verify_promise(connections: Arc<Connections>) {
 
 /// Returns whether the store is known to be in quarantine.
 pub(super) async fn run(connections: &Connections, check: Check<'_>) -> bool {
-    let row = connections.call_row(check.statement(), &check.parameters()).await;
+    let row = connections.call_row(CHECK_DATA, &check.parameters()).await;
     match row.and_then(|row| check.finish(&row).map_err(classify)) {
         Ok(checked) => checked.is_quarantined,
         Err(error) => {

@@ -11,33 +11,19 @@ use crate::read_only;
 use crate::store_error::{StoreError, milliseconds, unsigned};
 
 const STATUS: &str = "select max_ttl, lossless, quarantine, cause from {schema}.store_status()";
-/// Replaces [`STATUS`] up to schema version 3, which records neither a promise nor a cause.
-const STATUS_V3: &str = "select max_ttl, false, quarantine, \
-    case when quarantine > 0 then 'unknown' end \
-    from {schema}.identity, lateral (select case \
-        when case when pg_catalog.pg_is_in_recovery() then false \
-            else memory <> {schema}.memory() end then max_ttl \
-        when since = '-infinity' then 0 \
-        else greatest(0, \
-            max_ttl + least(0, ceil(extract(epoch from since - clock_timestamp()) * 1000))) \
-    end::bigint as quarantine) as q";
 const RAISE_MAX_TTL: &str = "select {schema}.raise_max_ttl($1 * interval '1 millisecond')";
 const SET_LOSSLESS: &str = "select {schema}.set_lossless($1)";
 const RESTORED: &str = "select {schema}.restored()";
 
 pub(super) async fn status(connections: &Connections) -> Result<StoreStatus, StoreError> {
-    let mut has_store_status = !connections.data_check.is_version_3();
     if connections.config.is_read_only {
-        let row = connections.call_row(read_only::STATUS_SOURCE, &[]).await?;
-        let has_data: bool = row.read(0)?;
+        let has_data: bool = connections.call_row(read_only::HAS_DATA, &[]).await?.read(0)?;
         if !has_data {
             return Ok(emptied(connections.config.max_ttl));
         }
-        has_store_status = row.read(1)?;
     }
 
-    let statement = if has_store_status { STATUS } else { STATUS_V3 };
-    let row = connections.call_row(statement, &[]).await?;
+    let row = connections.call_row(STATUS, &[]).await?;
     let mut status = StoreStatus::new(Duration::from_millis(unsigned(row.read(0)?)));
     status.lossless = row.read(1)?;
     let ends_within = Duration::from_millis(unsigned(row.read(2)?));
@@ -59,15 +45,6 @@ pub(super) async fn change(
     change: StoreChange,
 ) -> Result<Option<()>, StoreError> {
     match change {
-        StoreChange::RaiseMaxTtl(_) | StoreChange::Lossless(_)
-            if connections.data_check.is_version_3() =>
-        {
-            return Err(StoreError::rejected(format!(
-                "schema `{}` is at version 3, which doesn't support this change; upgrade your \
-                 processes first, and run `coordinator migrate` if they use `migrate=false`",
-                connections.schema.as_str()
-            )));
-        }
         StoreChange::RaiseMaxTtl(max_ttl) => {
             let max_ttl_millis = milliseconds(max_ttl);
             let ours = connections.config.max_ttl;

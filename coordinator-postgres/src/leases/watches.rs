@@ -19,7 +19,6 @@ use crate::store_error::StoreError;
 use crate::verdict::Verdict;
 
 const WATCH: &str = "select * from {schema}.watch_leases($1, $2)";
-const UNWATCH_ALL: &str = "select {schema}.unwatch_all_leases($1, $2)";
 
 /// This is shorter than a watch, and longer than the interval at which a node calls again anyway.
 const EXTEND_INTERVAL: Duration = Duration::from_secs(7);
@@ -90,11 +89,4 @@ async fn unannounced_change(
             return Ok(expiring);
         }
     }
-}
-
-/// Stops the broadcast of every change, if no older version is listening (P29).
-pub(super) async fn unwatch_all(connections: &Connections) -> Result<(), StoreError> {
-    let schema = &connections.schema;
-    let locks: [&dyn Param; _] = [&schema.fleet_lock(), &schema.watching_lock()];
-    connections.call(UNWATCH_ALL, &locks).await.map(drop)
 }

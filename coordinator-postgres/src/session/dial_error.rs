@@ -36,6 +36,17 @@ pub(super) fn connect_error(address: &HostAddress, error: tokio_postgres::Error)
             let reason = "the server's certificate is an untrusted CA certificate (`CA:TRUE`); \
                           if it is self-signed, pass that exact certificate as `sslrootcert`";
             ConnectError::Tls { host, reason: reason.to_owned() }
+        } else if text.contains("NotValidForName") || text.contains("not valid for name") {
+            let reason = format!(
+                "{text}; connect to a host that the certificate names, or skip this check with \
+                 `sslmode=verify-ca` and `sslrootcert`"
+            );
+            ConnectError::Tls { host, reason }
+        } else if text.contains("does not support TLS") {
+            let reason = format!(
+                "{text}; enable it on the server, or check the URL, PGSSLMODE and PGSSLROOTCERT"
+            );
+            ConnectError::Tls { host, reason }
         } else if text.contains("TLS") || text.contains("ertificate") {
             ConnectError::Tls { host, reason: text }
         } else if text.contains("password missing") {

@@ -13,8 +13,7 @@ impl SessionId {
         format!("{:016x}", self.0)
     }
 
-    /// Appends the comment that identifies this session. The version tells the SQL function
-    /// `caller_checks_writes` that this process takes part in I10.
+    /// Appends the comment that identifies this session. Other releases recognize its format.
     pub(super) fn tag(self, statement: &str) -> String {
         format!("{statement} {}", self.comment())
     }

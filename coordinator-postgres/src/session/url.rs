@@ -11,9 +11,8 @@ use coordinator_backend_kit::__private::{
     POOL_PARAMETERS, Query, TlsSettings, UrlError, UrlResult, leniently_decoded, reject_password_in,
 };
 use coordinator_core::__private::{
-    split_scheme, trailing_whitespace, unquotable_query, url_mistake,
+    end_of_login, split_scheme, trailing_whitespace, unquotable_query, url_mistake,
 };
-use coordinator_core::end_of_login;
 use tokio_postgres::Config;
 
 use super::socket::HostAddress;
@@ -439,8 +438,7 @@ mod tests {
         let wanted = TlsSettings {
             mode: TlsMode::VerifyCa,
             roots: Some(file("/a b")),
-            keeps_system_roots: false,
-            common_name: CommonName::ShouldMatch,
+            common_name: CommonName::MustMatch,
             identity: Some((file("c"), file("k"))),
         };
         assert_eq!((mode, found), (SslMode::Require, wanted));

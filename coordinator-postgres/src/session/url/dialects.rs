@@ -145,6 +145,7 @@ mod tests {
             ("requiressl=1&sslmode=disable", SslMode::Require, false),
             ("sslmode=require&ssl=false", SslMode::Require, false),
             ("ssl=verify-full&tls=0", SslMode::Require, true),
+            ("tls=true&sslmode=require", SslMode::Require, true),
             ("ssl_mode=VERIFY_IDENTITY", SslMode::Require, true),
             ("sslaccept=strict&sslmode=require", SslMode::Require, true),
         ] {

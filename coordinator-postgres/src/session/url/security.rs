@@ -1,14 +1,12 @@
 //! Reads the security settings from the parameters, and from libpq's environment variables and files.
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use coordinator_backend_kit::__private::TlsMode::{
     self, Disable, Prefer, Require, VerifyCa, VerifyFull,
 };
-use coordinator_backend_kit::__private::{
-    FromParameter, Query, TlsSettings, UrlError, UrlResult, reject_or_warn, strict_or_warn,
-};
+use coordinator_backend_kit::__private::{FromParameter, Query, TlsSettings, UrlError, UrlResult};
 use tokio_postgres::config::{ChannelBinding, Config, SslMode, SslNegotiation};
 
 /// sqlx's names.
@@ -52,9 +50,11 @@ pub(super) fn take(
     if let Some(name) = UNSUPPORTED.iter().find(|name| query.has(name)) {
         return Err(UrlError::Other(format!("`{name}` is not supported; remove it")));
     }
-    let is_strict = query.take("tls_strict")?.unwrap_or(false);
-    let mode = take_mode(query, is_strict, uses_tcp)?;
-    add_defaults(query, if uses_tcp { mode } else { Some(Disable) }, is_strict)?;
+    query.skip_tls_strict()?;
+    let mode = take_mode(query, uses_tcp)?;
+    // `PGSSLMODE=disable` doesn't weaken the URL, but it does turn off the other TLS variables.
+    let is_plaintext = !uses_tcp || mode.or_else(mode_from_environment) == Some(Disable);
+    add_defaults(query, if is_plaintext { Some(Disable) } else { mode })?;
 
     for parameter in query.take_all(&["gssencmode"])? {
         if parameter.value == "require" {
@@ -84,20 +84,22 @@ pub(super) fn take(
         Require | VerifyCa | VerifyFull => SslMode::Require,
     });
     let files = [roots, query.take("sslcert")?, query.take("sslkey")?];
-    Ok(TlsSettings::from_files(mode, files, is_strict).ok_or(
-        "`sslcert` and `sslkey` must be set together; for the server's CA certificate, use `sslrootcert`",
+    Ok(TlsSettings::from_files(mode, files).ok_or(
+        "`sslcert` and `sslkey` must be set together, in the URL, PGSSLCERT and PGSSLKEY, or \
+         ~/.postgresql; for the server's CA certificate, use `sslrootcert`",
     )?)
 }
 
-/// The last `sslmode` applies. Other libraries' parameters can only make it stricter.
-fn take_mode(query: &mut Query, is_strict: bool, uses_tcp: bool) -> UrlResult<Option<TlsMode>> {
+/// The last `sslmode` applies, or else `PGSSLMODE`. Other libraries' parameters can only make it stricter.
+fn take_mode(query: &mut Query, uses_tcp: bool) -> UrlResult<Option<TlsMode>> {
     let names = ["sslmode", "ssl", "tls", "ssl_mode", "sslMode", "requiressl", "sslaccept"];
     let mut libpq_mode = None;
     let mut foreign_mode = None;
-    let mut has_tls_flag = false;
     for parameter in query.take_all(&names)? {
         let mode = Some(match (parameter.name, bool::parse(&parameter)) {
-            ("ssl" | "tls", Ok(true)) => Require,
+            // As on MySQL and Redis.
+            ("tls", Ok(true)) => VerifyFull,
+            ("ssl", Ok(true)) => Require,
             ("ssl" | "tls", Ok(false)) => Disable,
             ("requiressl", _) => parameter.one_of(&[("1", Require), ("0", Prefer)])?,
             ("sslaccept", _) => {
@@ -105,7 +107,6 @@ fn take_mode(query: &mut Query, is_strict: bool, uses_tcp: bool) -> UrlResult<Op
             }
             _ => TlsMode::parse(&parameter)?,
         });
-        has_tls_flag |= parameter.name == "tls" && bool::parse(&parameter).unwrap_or(false);
         match (parameter.name, parameter.value.as_str()) {
             ("sslmode", _) => libpq_mode = mode,
             // libpq accepts this JDBC syntax too.
@@ -114,25 +115,18 @@ fn take_mode(query: &mut Query, is_strict: bool, uses_tcp: bool) -> UrlResult<Op
         }
     }
 
-    let mut mode = libpq_mode.max(foreign_mode);
-    let mut raise = |wanted: TlsMode, problem: &str, effect: &str| {
-        if wanted > mode.unwrap_or(Prefer) && strict_or_warn(is_strict, problem, effect) {
-            mode = Some(wanted);
-        }
-    };
-    if has_tls_flag && uses_tcp {
-        raise(VerifyFull, "`tls=true` doesn't verify a Postgres server", "verify it");
-    }
     if libpq_mode.is_none() && uses_tcp {
-        if let Some(ExternalSetting { value, .. }) = variable("sslmode") {
-            // A misspelled mode must not weaken anything.
-            let wanted = TlsMode::named(&value).unwrap_or(VerifyFull);
-            raise(wanted, "PGSSLMODE is ignored", "apply it");
-        } else if variable("requiressl").is_some_and(|setting| setting.value == "1") {
-            raise(Require, "PGREQUIRESSL is ignored", "apply it");
-        }
+        libpq_mode = mode_from_environment().filter(|mode| *mode > Prefer);
     }
-    Ok(mode)
+    Ok(libpq_mode.max(foreign_mode))
+}
+
+fn mode_from_environment() -> Option<TlsMode> {
+    match variable("sslmode") {
+        // A misspelled mode must not weaken anything.
+        Some(setting) => Some(TlsMode::named(&setting.value).unwrap_or(VerifyFull)),
+        None => variable("requiressl").filter(|setting| setting.value == "1").map(|_| Require),
+    }
 }
 
 /// Returns the CA file, and the mode that results from it.
@@ -154,39 +148,40 @@ fn take_roots(query: &mut Query, mode: Option<TlsMode>) -> UrlResult<(TlsMode, O
     Ok((mode, file.map(|file| PathBuf::from(&file.value))))
 }
 
-/// Applies or reports the other settings that libpq would find outside the URL.
-fn add_defaults(query: &mut Query, mode: Option<TlsMode>, is_strict: bool) -> UrlResult {
+/// Applies or rejects the other settings that libpq would find outside the URL.
+fn add_defaults(query: &mut Query, mode: Option<TlsMode>) -> UrlResult {
     let supported = ["sslrootcert", "sslcert", "sslkey", "channel_binding"];
     for name in [&supported, UNSUPPORTED, &["gssencmode"]].concat() {
         let mut setting = variable(name);
         // Below `require`, libpq falls back to plaintext, so its files guarantee nothing.
-        if setting.is_none() && mode >= Some(Require) {
+        if setting.is_none() && (mode >= Some(Require) || name == "sslkey") {
             setting = default_file(name);
         }
         let Some(ExternalSetting { source, value }) = setting else {
             continue;
         };
-        if query.has(name) {
-            continue;
-        }
 
-        let asks_for_nothing = matches!(
-            (name, value.as_str()),
+        let asks_for_nothing = match (name, value.as_str()) {
             (_, "disable" | "allow" | "prefer")
-                | ("ssl_min_protocol_version", "TLSv1" | "TLSv1.1" | "TLSv1.2")
-                | ("ssl_max_protocol_version", "TLSv1.3")
-        );
+            | ("ssl_min_protocol_version", "TLSv1" | "TLSv1.1" | "TLSv1.2")
+            | ("ssl_max_protocol_version", "TLSv1.3") => true,
+            // libpq skips a missing certificate, so people name one to keep it out of their home.
+            ("sslcert", path) => {
+                path == "/dev/null" || matches!(Path::new(path).try_exists(), Ok(false))
+            }
+            ("sslkey", _) => !query.has("sslcert"),
+            _ => false,
+        };
         let is_unused_tls_setting = name.starts_with("ssl") && mode == Some(Disable);
-        if asks_for_nothing || is_unused_tls_setting {
+        if query.has(name) || asks_for_nothing || is_unused_tls_setting {
             continue;
         }
-        let problem = format!("{source} is ignored");
         if !supported.contains(&name) {
-            let fix = format!("remove it, because Coordinator doesn't support `{name}`");
-            reject_or_warn(is_strict, &problem, &fix).map_err(UrlError::Other)?;
-        } else if strict_or_warn(is_strict, &problem, "apply it") {
-            query.push(name, value, "");
+            return Err(UrlError::Other(format!(
+                "{source} sets `{name}`, which is not supported; remove it for this process"
+            )));
         }
+        query.push(name, value, "");
     }
     Ok(())
 }
