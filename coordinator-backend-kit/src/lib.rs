@@ -165,9 +165,7 @@ pub mod __private {
         reject_password_in,
     };
     pub use crate::runtime_shutdown::RuntimeShutdown;
-    pub use crate::security::{
-        SecurityReport, record_protection, reject_or_warn, security_report, strict_or_warn,
-    };
+    pub use crate::security::{record_protection, weakest_protection};
     pub use crate::silence::{GRACE, PATIENCE, PROBE_INTERVAL, Patience, Redial};
     #[cfg(feature = "tls")]
     pub use crate::tls::{crypto_provider, trust_extra_roots, warn_that_sqlx_lacks_tls};

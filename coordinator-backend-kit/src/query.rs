@@ -5,8 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinator_core::__private::quoted_parameter;
-use coordinator_core::percent_decoded;
+use coordinator_core::__private::{percent_decoded, quoted_parameter};
 
 use crate::duration::parse_duration;
 
@@ -207,6 +206,11 @@ impl Query {
     /// Takes `max_ttl`, which every store also accepts in seconds.
     pub fn take_max_ttl(&mut self) -> UrlResult<Option<Duration>> {
         self.take_with(&["max_ttl", "max_ttl_seconds"], Duration::parse)
+    }
+
+    /// Takes `tls_strict`, which has no effect. Many URLs have it, because 0.1.7 needs it.
+    pub fn skip_tls_strict(&mut self) -> UrlResult {
+        self.take::<bool>("tls_strict").map(drop)
     }
 
     /// Fails if a parameter is left that isn't in one of the `ignored` lists. `store` is the

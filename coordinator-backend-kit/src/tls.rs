@@ -8,7 +8,7 @@ mod x509;
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 
 use coordinator_core::__private::excerpt;
 use coordinator_core::BoxError;
@@ -24,7 +24,6 @@ use tokio::task::{JoinError, spawn_blocking};
 pub use provider::crypto_provider;
 use x509::CertificateFields;
 
-use crate::security::warn_once;
 use crate::tls_settings::{TlsData, TlsMode, TlsSettings};
 
 /// A file's role in a TLS configuration. Backends use it to mention the right setting in errors.
@@ -137,10 +136,13 @@ pub fn with_client_certificate(
 /// Warns once per process. Call it when a server accepts TLS but sqlx was built without it, because
 /// sqlx's default mode then silently connects in plaintext.
 pub fn warn_that_sqlx_lacks_tls() {
-    warn_once(
-        "sqlx was built without TLS, so any sqlx connections that your application opens are unencrypted",
-        "enable one of sqlx's `tls-*` features (Coordinator's own connections use TLS)",
-    );
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        tracing::warn!(
+            "sqlx was built without TLS, so any sqlx connections that your application opens are \
+             unencrypted; enable one of sqlx's `tls-*` features (Coordinator's own connections use TLS)"
+        );
+    });
 }
 
 fn with_identity(

@@ -79,8 +79,6 @@ pub enum CommonName {
     /// Compare its common name, as OpenSSL does.
     #[default]
     MustMatch,
-    /// Only warn if its common name differs.
-    ShouldMatch,
 }
 
 /// The TLS settings for a store.
@@ -93,8 +91,6 @@ pub struct TlsSettings {
     /// A server certificate that appears here is *pinned*. It needs no issuer and may be a CA or X.509
     /// v1 certificate, like those from `openssl req -x509`. It must be within its validity period.
     pub roots: Option<TlsData>,
-    /// Whether to trust the system's certificates in addition to `roots`.
-    pub keeps_system_roots: bool,
     /// How to check a pinned certificate's name.
     pub common_name: CommonName,
     /// The client's certificate chain and key.
@@ -104,19 +100,15 @@ pub struct TlsSettings {
 impl TlsSettings {
     /// Creates the settings for a URL's CA, certificate and key files. Returns `None` if only one of the
     /// last two is set.
-    pub fn from_files(mode: TlsMode, files: [Option<PathBuf>; 3], is_strict: bool) -> Option<Self> {
+    pub fn from_files(mode: TlsMode, files: [Option<PathBuf>; 3]) -> Option<Self> {
         let [roots, certificate, key] = files.map(|path| path.map(TlsData::File));
         if certificate.is_some() != key.is_some() {
             return None;
         }
         Some(Self {
             mode,
-            common_name: match roots {
-                Some(_) if !is_strict => CommonName::ShouldMatch,
-                _ => CommonName::MustMatch,
-            },
             roots,
-            keeps_system_roots: false,
+            common_name: CommonName::MustMatch,
             identity: certificate.zip(key),
         })
     }

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use coordinator_backend_kit::__private::{Parameter, Query, UrlResult};
-use coordinator_core::__private::{excerpt, url_mistake};
-use coordinator_core::trust::MIN_TTL;
-use coordinator_core::{Group, Key, percent_decoded};
+use coordinator_core::__private::{excerpt, percent_decoded, url_mistake};
+use coordinator_core::{Group, Key, MIN_TTL};
 use http::Uri;
 
 use crate::error::ConnectError;
@@ -29,7 +28,6 @@ pub struct KubernetesConfig {
     pub(crate) trust_empty_store: bool,
     pub(crate) cleanup: bool,
     pub(crate) migrate: bool,
-    pub(crate) tls_strict: bool,
     checkpoint_rate: u32,
     pub(crate) shared_leases: Vec<(Key, String)>,
 }
@@ -55,7 +53,6 @@ impl KubernetesConfig {
             trust_empty_store: false,
             cleanup: true,
             migrate: true,
-            tls_strict: false,
             checkpoint_rate: 20,
             shared_leases: Vec::new(),
         }
@@ -91,13 +88,6 @@ impl KubernetesConfig {
     /// Overrides the API server's `https://` URL, like `kubectl --server`. Use this for a tunnel.
     pub fn server(mut self, url: impl Into<String>) -> Self {
         self.server = Some(url.into());
-        self
-    }
-
-    /// Rejects a kubeconfig that has credentials or a CA for an `http://` server, or a CA together with
-    /// `insecure-skip-tls-verify`. By default, these only cause a warning.
-    pub fn tls_strict(mut self, strict: bool) -> Self {
-        self.tls_strict = strict;
         self
     }
 
@@ -202,7 +192,7 @@ impl KubernetesConfig {
         query.set("cleanup", &mut self.cleanup)?;
         query.set("migrate", &mut self.migrate)?;
         query.set("checkpoint_rate", &mut self.checkpoint_rate)?;
-        query.set("tls_strict", &mut self.tls_strict)?;
+        query.skip_tls_strict()?;
         for parameter in query.take_all(&["shared_lease"])? {
             let SharedLease { group, election, lease } = split_shared_lease(parameter.encoded())
                 .ok_or_else(|| parameter.expected("`GROUP/ELECTION:LEASE`"))?;

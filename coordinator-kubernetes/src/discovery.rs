@@ -26,7 +26,6 @@ pub(crate) struct Cluster {
     path: Option<PathBuf>,
     /// `None` when using the pod's service account.
     context: Option<String>,
-    is_strict: bool,
 }
 
 impl Cluster {
@@ -41,9 +40,8 @@ impl Cluster {
             Err(error) => return Err(bad_kubeconfig(&error)),
         };
         let server = settings.server_uri()?.unwrap_or_else(|| config.cluster_url.clone());
-        transport::check_security(&config, &server, settings.tls_strict)
-            .map_err(ConnectError::BadKubeconfig)?;
-        Ok(Self { config, server, path, context, is_strict: settings.tls_strict })
+        transport::check_security(&config, &server).map_err(ConnectError::BadKubeconfig)?;
+        Ok(Self { config, server, path, context })
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -60,9 +58,7 @@ impl Cluster {
             return;
         };
         let is_same_cluster = config.cluster_url == self.config.cluster_url;
-        if is_same_cluster
-            && transport::check_security(&config, &self.server, self.is_strict).is_ok()
-        {
+        if is_same_cluster && transport::check_security(&config, &self.server).is_ok() {
             self.config = config;
         }
     }

@@ -9,8 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use coordinator_backend_kit::StoreAdapter;
 use coordinator_core::rules::LEASE_RETENTION;
-use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{Backend, Group, Key, MemberId, Moment, QuarantineCause, StoreId};
+use coordinator_core::{Backend, Group, Key, MAX_TTL, MemberId, Moment, QuarantineCause, StoreId};
 
 use crate::connection::Connection;
 use crate::feed_queue::Limits;

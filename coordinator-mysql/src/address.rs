@@ -3,7 +3,8 @@
 use std::fmt;
 
 use coordinator_backend_kit::StoreError;
-use coordinator_core::{Group, Key, Keyspace, MemberId, ShardId, StoreId, percent_decoded};
+use coordinator_core::__private::percent_decoded;
+use coordinator_core::{Group, Key, Keyspace, MemberId, ShardId, StoreId};
 use sha2::{Digest as _, Sha256};
 
 use crate::config::is_valid_prefix;

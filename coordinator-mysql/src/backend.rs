@@ -21,10 +21,9 @@ use crate::members::Members;
 use crate::pool::Pool;
 use crate::records::Records;
 use crate::replication::{self, ReplicationRisk};
-use crate::server::Unsupported;
 use crate::statement::Statement;
 use crate::task::Task;
-use crate::{janitor, read_only, schema, tls};
+use crate::{janitor, read_only, schema};
 
 /// A backend on MySQL or MariaDB that implements all five traits. Clones share their connections.
 #[derive(Clone)]
@@ -51,18 +50,10 @@ impl MySqlBackend {
             config.check()?;
             let pool = Pool::new(config);
             let config = pool.config();
-            let identity = Identity::open(pool.clone()).await;
-            if let Some(Unsupported { product, reason }) = pool.server().unsupported {
-                tracing::warn!(
-                    "the server at {} is {product}, which is unsupported because {reason}; two \
-                     processes could hold the same lease, so move to another store",
-                    config.address()
-                );
-            }
-            let identity =
-                identity.map_err(|error| ConnectError::from_store(config.address(), &error))?;
+            let identity = Identity::open(pool.clone())
+                .await
+                .map_err(|error| ConnectError::from_store(config.address(), &error))?;
 
-            tls::warn_about_keyless_certificate(&config.options).await;
             if config.accepts_replica {
                 read_only::warn_about_replica(&pool).await;
             }

@@ -12,7 +12,7 @@ use coordinator_backend_kit::__private::{
 use coordinator_backend_kit::{CredentialProvider, Credentials};
 use coordinator_core::__private::url_mistake;
 use coordinator_core::BoxError;
-use coordinator_core::trust::MIN_TTL;
+use coordinator_core::MIN_TTL;
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 
 use crate::error::ConnectError;
@@ -43,7 +43,6 @@ pub struct MySqlConfig {
     pub(crate) connect_timeout: Duration,
     pub(crate) credentials: Option<CredentialProvider>,
     pub(crate) password_file: Option<PathBuf>,
-    pub(crate) tls_strict: bool,
 }
 
 impl MySqlConfig {
@@ -65,7 +64,6 @@ impl MySqlConfig {
             connect_timeout: Duration::from_secs(10),
             credentials: None,
             password_file: None,
-            tls_strict: false,
         }
     }
 
@@ -187,15 +185,6 @@ impl MySqlConfig {
         self
     }
 
-    /// Trusts only `ssl-ca` if it is set, as the `mysql` client does, and otherwise makes `verify_ca` check
-    /// the host name. By default, the system's CAs are trusted too, with a warning.
-    ///
-    /// This needs one of the TLS features, and a loopback port even with the `tls` feature.
-    pub fn tls_strict(mut self, strict: bool) -> Self {
-        self.tls_strict = strict;
-        self
-    }
-
     fn apply(&mut self, mut query: Query) -> UrlResult {
         self.max_ttl = query.take_max_ttl()?;
         self.password_file = query.take("password_file")?;
@@ -206,7 +195,7 @@ impl MySqlConfig {
         query.set("poll_interval", &mut self.poll_interval)?;
         query.set("max_connections", &mut self.max_connections)?;
         query.set("connect_timeout", &mut self.connect_timeout)?;
-        query.set("tls_strict", &mut self.tls_strict)?;
+        query.skip_tls_strict()?;
         self.options = take_options(self.options.clone(), &mut query)?;
         query.finish(&[POOL_PARAMETERS, dialects::IGNORED], "mysql")
     }
@@ -230,8 +219,6 @@ impl MySqlConfig {
             "connect_timeout must be between 1ms and 24h".to_owned()
         } else if !(2..=1024).contains(&self.max_connections) {
             "max_connections must be between 2 and 1024".to_owned()
-        } else if self.tls_strict && !cfg!(feature = "_tls") {
-            "tls_strict needs the `rustls` feature".to_owned()
         } else {
             return Ok(());
         };

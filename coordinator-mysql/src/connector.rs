@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use crate::config::MySqlConfig;
 use crate::connection::Connection;
 use crate::error::{Class, ConnectError, ServerError, unusable_plugin};
-use crate::server::{Server, without_session_setup};
+use crate::server::{Server, Unsupported, without_session_setup};
 
 /// How long to wait after a server has accepted the credentials but turned out to be unusable.
 const UNUSABLE_DELAY: Duration = Duration::from_millis(250);
@@ -126,6 +126,7 @@ impl Connector {
     }
 
     async fn open(&self, credentials: Option<Credentials>) -> Result<Session, ConnectError> {
+        crate::tls::check_certificate(&self.config.options).await?;
         let mut options = without_session_setup(self.config.options.clone())
             // sqlx keeps the brackets of an IPv6 address, and would look it up as a name.
             .host(self.config.options.get_host().trim_matches(['[', ']']))
@@ -154,6 +155,15 @@ impl Connector {
             Connection::new(connection.map_err(|error| self.explain(&error, &user))?);
         let address = self.config.address();
         match Server::set_up(&mut connection, &self.config).await {
+            Ok((Server { unsupported: Some(Unsupported { product, reason }), .. }, _))
+                if self.refuses_unsupported() =>
+            {
+                let reason = format!(
+                    "the server is {product}, which is unsupported because {reason}; two processes \
+                     could hold the same lease, so use another store (see `coordinator move`)"
+                );
+                Err(ConnectError::Rejected { address, reason })
+            }
             Ok((server, id)) if server.is_writable || self.config.accepts_replica => {
                 let fingerprint = server.fingerprint;
                 let boot = server.boot;
@@ -165,8 +175,14 @@ impl Connector {
         }
     }
 
+    /// Only the first connection is refused, so a running process keeps its leases. An operator can
+    /// still inspect the store, and move a group out of it.
+    fn refuses_unsupported(&self) -> bool {
+        !self.config.is_inspector && self.server.lock().version.is_empty()
+    }
+
     async fn dial(&self, options: &MySqlConnectOptions) -> sqlx::Result<MySqlConnection> {
-        let tls = crate::tls::settings(options, self.config.tls_strict);
+        let tls = crate::tls::settings(options);
         let uses_tls = tls.mode != TlsMode::Disable;
         #[cfg(feature = "_tls")]
         if uses_tls && !self.skips_relay.load(Ordering::Relaxed) {
@@ -175,7 +191,10 @@ impl Connector {
                 return connected;
             }
         }
-        record_protection(tls.mode, "the system's CAs and any configured CA");
+        let options = crate::tls::for_sqlx(options, &tls).ok_or_else(|| {
+            sqlx::Error::Tls("this build can't limit the trusted CAs to `ssl-ca`".into())
+        })?;
+        record_protection(tls.mode, "the system's CAs");
         let connected = options.connect().await;
         self.skips_relay.store(uses_tls && connected.is_ok(), Ordering::Relaxed);
         connected
@@ -199,18 +218,17 @@ impl Connector {
         }
 
         let is_tcp = self.config.options.get_socket().is_none();
-        let with_ca_hint = |reason| crate::tls::with_ca_hint(&self.config.options, reason);
         let reason = match error {
             _ if needs_encryption(error) => NEEDS_ENCRYPTION.to_owned(),
-            sqlx::Error::Configuration(cause) => with_ca_hint(cause.to_string()),
+            sqlx::Error::Configuration(cause) => cause.to_string(),
             sqlx::Error::InvalidArgument(cause) => {
-                with_ca_hint(format!("{cause}; check `ssl-ca`, `ssl-cert` and `ssl-key`"))
+                format!("{cause}; check `ssl-ca`, `ssl-cert` and `ssl-key`")
             }
-            sqlx::Error::Tls(cause) => with_ca_hint(format!(
-                "TLS failed: {cause}; check `ssl-mode` and the `rustls` feature"
-            )),
+            sqlx::Error::Tls(cause) => {
+                format!("TLS failed: {cause}; check `ssl-mode` and the `rustls` feature")
+            }
             sqlx::Error::Io(cause) if cause.kind() == io::ErrorKind::InvalidData => {
-                with_ca_hint(format!("TLS failed: {cause}; check `ssl-ca` and the host name"))
+                format!("TLS failed: {cause}; check `ssl-ca` and the host name")
             }
             sqlx::Error::Io(cause) if cause.kind() == io::ErrorKind::NotFound && is_tcp => {
                 format!("cannot read `ssl-ca`, `ssl-cert` or `ssl-key`: {cause}")

@@ -18,8 +18,7 @@ use std::time::Duration;
 use coordinator_backend_kit::__private::check_max_ttl;
 use coordinator_backend_kit::{Mutex, StoreError};
 use coordinator_core::rules::RequestContext;
-use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{FencingToken, MemoryId, Moment};
+use coordinator_core::{FencingToken, MAX_TTL, MemoryId, Moment};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::address::Id;

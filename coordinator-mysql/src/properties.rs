@@ -1,6 +1,7 @@
 //! The properties of this crate's parsers, for its unit tests and `cargo xtask fuzz`.
 
-use coordinator_core::{BoxError, percent_decoded};
+use coordinator_core::__private::percent_decoded;
+use coordinator_core::BoxError;
 use sqlx::ConnectOptions as _;
 
 use crate::MySqlConfig;

@@ -64,8 +64,8 @@ pub fn prefer_tls_relay() {
     IS_PREFERRED.store(true, Ordering::Relaxed);
 }
 
-/// Connects through the relay, or returns `None` to leave the connection to sqlx. Where past releases used
-/// sqlx's TLS, it still takes over if the relay can't work.
+/// Connects through the relay, or returns `None` to leave the connection to sqlx. If sqlx's TLS verifies
+/// as much, it takes over when the relay can't work.
 pub(crate) async fn try_connect(
     options: &MySqlConnectOptions,
     tls: &TlsSettings,
@@ -77,7 +77,8 @@ pub(crate) async fn try_connect(
     let has_application_tls = !cfg!(any(feature = "tls", feature = "rustls-no-provider"))
         && sqlx_core::net::tls::available()
         && tls.mode < TlsMode::VerifyCa;
-    let has_fallback = !config.tls_strict && (cfg!(feature = "tls") || has_application_tls);
+    let has_fallback = (cfg!(feature = "tls") || has_application_tls)
+        && crate::tls::for_sqlx(options, tls).is_some();
     let is_preferred = IS_PREFERRED.load(Ordering::Relaxed);
     if has_fallback {
         let uses_relay = is_preferred && has_loopback(config.connect_timeout / 10).await;
@@ -135,7 +136,7 @@ async fn connect(
 /// Explains a failure that would otherwise look like the server's. A sandbox can forbid such ports.
 fn without_loopback(error: &io::Error) -> sqlx::Error {
     let text = format!(
-        "cannot open a port on 127.0.0.1, which TLS needs with `tls_strict` or without the `tls` feature: {error}"
+        "cannot open a port on 127.0.0.1, which TLS needs with `ssl-ca` or without the `tls` feature: {error}"
     );
     io::Error::other(text).into()
 }

@@ -1,41 +1,26 @@
 //! Translates sqlx's TLS options into the kit's settings.
 
-use coordinator_backend_kit::__private::{TlsData, TlsMode, TlsSettings, strict_or_warn};
+use coordinator_backend_kit::__private::{TlsData, TlsMode, TlsSettings};
 use sqlx::ConnectOptions as _;
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 
-/// Prisma uses `sslcert` for the CA.
-const CA_HINT: &str = "`sslcert` is the client's certificate and needs a key; for the server's CA \
-    certificate, use `ssl-ca`";
+use crate::error::ConnectError;
 
-/// Returns the settings, and warns where they trust more than the `mysql` client would.
-pub(crate) fn settings(options: &MySqlConnectOptions, is_strict: bool) -> TlsSettings {
+/// Returns the settings that the options ask for.
+pub(crate) fn settings(options: &MySqlConnectOptions) -> TlsSettings {
     let Files { roots, certificate, key } = files(options);
-    let strictly = |problem, effect| strict_or_warn(is_strict, problem, effect);
-    let mut mode = match options.get_ssl_mode() {
+    let mode = match options.get_ssl_mode() {
         MySqlSslMode::Disabled => TlsMode::Disable,
-        MySqlSslMode::Preferred => TlsMode::Prefer,
-        MySqlSslMode::Required => TlsMode::Require,
-        MySqlSslMode::VerifyCa => TlsMode::VerifyCa,
         MySqlSslMode::VerifyIdentity => TlsMode::VerifyFull,
+        _ if roots.is_some() => TlsMode::VerifyCa,
+        // Anyone can get a publicly trusted certificate for their own domain.
+        MySqlSslMode::VerifyCa => TlsMode::VerifyFull,
+        MySqlSslMode::Required => TlsMode::Require,
+        MySqlSslMode::Preferred => TlsMode::Prefer,
     };
-
-    let is_unverified = matches!(mode, TlsMode::Prefer | TlsMode::Require);
-    if roots.is_some() && is_unverified && strictly("this `ssl-mode` ignores `ssl-ca`", "apply it")
-    {
-        mode = TlsMode::VerifyCa;
-    }
-    let problem = "`verify_ca` without `ssl-ca` accepts a public CA's certificate for any host";
-    if roots.is_none() && mode == TlsMode::VerifyCa && strictly(problem, "check the host name") {
-        mode = TlsMode::VerifyFull;
-    }
-
-    let problem = "the system's CAs are trusted in addition to `ssl-ca`";
-    let uses_roots = roots.is_some() && mode >= TlsMode::VerifyCa;
     TlsSettings {
         mode,
         roots,
-        keeps_system_roots: uses_roots && !strictly(problem, "trust only `ssl-ca`"),
         // As in the `mysql` client, one file can hold both the certificate and its key.
         identity: match (certificate, key) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
@@ -46,22 +31,40 @@ pub(crate) fn settings(options: &MySqlConnectOptions, is_strict: bool) -> TlsSet
     }
 }
 
-/// Adds a hint to a TLS failure if the client's certificate could be meant as the CA.
-pub(crate) fn with_ca_hint(options: &MySqlConnectOptions, reason: String) -> String {
-    match files(options) {
-        Files { roots: None, certificate: Some(_), key: None } => format!("{reason}; {CA_HINT}"),
-        _ => reason,
+/// Returns options with which sqlx's own TLS verifies as much as the relay. That is impossible with a
+/// CA, because sqlx would also trust the system's.
+pub(crate) fn for_sqlx(
+    options: &MySqlConnectOptions,
+    tls: &TlsSettings,
+) -> Option<MySqlConnectOptions> {
+    match (tls.mode, &tls.roots) {
+        (TlsMode::VerifyCa | TlsMode::VerifyFull, Some(_)) => None,
+        (TlsMode::VerifyFull, None) => Some(options.clone().ssl_mode(MySqlSslMode::VerifyIdentity)),
+        _ => Some(options.clone()),
     }
 }
 
-/// Such a certificate only causes an error if the server offers TLS.
-pub(crate) async fn warn_about_keyless_certificate(options: &MySqlConnectOptions) {
-    if let Files { roots: None, certificate: Some(TlsData::File(path)), key: None } = files(options)
-        && let Ok(text) = tokio::fs::read_to_string(path).await
-        && !text.contains("PRIVATE KEY")
-    {
-        tracing::warn!("the connection to MySQL isn't verified: {CA_HINT}");
-    }
+/// Rejects a client certificate that has no key, and so could be meant as the CA, as it is in Prisma.
+/// Otherwise, a server that offers no TLS would get an unverified login.
+pub(crate) async fn check_certificate(options: &MySqlConnectOptions) -> Result<(), ConnectError> {
+    let text = match files(options) {
+        Files { roots: None, certificate: Some(TlsData::File(path)), key: None } => {
+            tokio::fs::read_to_string(path).await
+        }
+        Files { roots: None, certificate: Some(TlsData::Pem(text)), key: None } => Ok(text),
+        _ => return Ok(()),
+    };
+    let problem = match text {
+        Ok(text) if text.contains("PRIVATE KEY") => return Ok(()),
+        Ok(_) => "needs a key".to_owned(),
+        Err(error) => format!("can't be read: {error}"),
+    };
+    Err(ConnectError::BadSetting {
+        reason: format!(
+            "`sslcert` is the client's certificate and {problem}; for the server's CA \
+             certificate, use `ssl-ca`"
+        ),
+    })
 }
 
 #[derive(Debug, PartialEq)]
@@ -87,8 +90,6 @@ fn files(options: &MySqlConnectOptions) -> Files {
 
 #[cfg(test)]
 mod tests {
-    use coordinator_backend_kit::__private::security_report;
-
     use super::*;
 
     #[test]
@@ -104,10 +105,28 @@ mod tests {
 
     /// A URL can't have this combination.
     #[test]
-    fn a_ca_that_the_mode_ignores_is_applied_or_reported() {
+    fn a_ca_that_the_mode_would_ignore_is_applied() {
         let options = MySqlConnectOptions::new().ssl_ca("ca.pem");
-        assert_eq!(settings(&options, true).mode, TlsMode::VerifyCa);
-        assert_eq!(settings(&options, false).mode, TlsMode::Prefer);
-        assert!(security_report().warnings.keys().any(|it| it.contains("ignores `ssl-ca`")));
+        assert_eq!(settings(&options).mode, TlsMode::VerifyCa);
+    }
+
+    #[test]
+    fn sqlx_only_connects_if_it_verifies_as_much_as_the_relay() {
+        use MySqlSslMode::{Disabled, Preferred, Required, VerifyCa, VerifyIdentity};
+
+        let mode_in_sqlx = |options: MySqlConnectOptions| {
+            for_sqlx(&options, &settings(&options)).map(|it| format!("{:?}", it.get_ssl_mode()))
+        };
+        for (mode, without_ca, with_ca) in [
+            (Disabled, "Disabled", Some("Disabled")),
+            (Preferred, "Preferred", None),
+            (Required, "Required", None),
+            (VerifyCa, "VerifyIdentity", None),
+            (VerifyIdentity, "VerifyIdentity", None),
+        ] {
+            let options = MySqlConnectOptions::new().ssl_mode(mode);
+            assert_eq!(mode_in_sqlx(options.clone()).as_deref(), Some(without_ca));
+            assert_eq!(mode_in_sqlx(options.ssl_ca("ca.pem")).as_deref(), with_ca);
+        }
     }
 }

@@ -88,7 +88,7 @@ impl RedisBackend {
             Box::pin(async move { Ok(client) }) as BoxFuture<'static, _>
         });
         let connections =
-            Connections::connect_with(open_client, closer, &user, database, config).await?;
+            Connections::connect_with(open_client, closer, &user, database, false, config).await?;
         Ok(Self::start(connections))
     }
 

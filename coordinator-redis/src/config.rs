@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinator_backend_kit::__private::{FromParameter as _, Query, UrlResult};
 use coordinator_backend_kit::{CredentialProvider, Credentials};
 use coordinator_core::BoxError;
-use coordinator_core::trust::MAX_TTL;
+use coordinator_core::MAX_TTL;
 
 use crate::endpoint;
 use crate::error::ConnectError;
@@ -72,8 +72,7 @@ pub struct RedisConfig {
     /// default. Set `ca` to a PEM file to trust instead of the system roots, and `cert` and `key`
     /// to send a client certificate. `tls_verify=ca` skips the hostname check, and
     /// `tls_verify=none` accepts any certificate. To trust a self-signed certificate, set `ca` to a
-    /// copy of it. If it has no subject alternative names, a different hostname only causes a
-    /// warning, unless you set `tls_strict=true`.
+    /// copy of it. If it has no subject alternative names, its common name must match the host.
     ///
     /// Use `password_file` and `sentinel_password_file` to read passwords from files. All files are
     /// reloaded for each new connection.
@@ -102,6 +101,10 @@ pub struct RedisConfig {
     /// otherwise rejected. **This is unsafe:** if Redis evicts a lease, two processes can hold it
     /// at the same time.
     pub accept_eviction: Option<String>,
+    /// Whether a Sentinel or multi-host URL may use a primary that has replicas, and whose
+    /// `min-replicas-*` settings are unsafe for the default TTL. Defaults to `false`. **This is
+    /// unsafe:** if a network partition causes a failover, two processes can hold the same lease.
+    pub accept_split_brain: bool,
     /// Whether to store messages in a Redis stream per topic, so that subscribers can replay them
     /// from a cursor. Defaults to `false`.
     pub durable: bool,
@@ -170,6 +173,7 @@ impl fmt::Debug for RedisConfig {
             .field("max_ttl", &self.max_ttl)
             .field("trust_empty_store", &self.trust_empty_store)
             .field("accept_eviction", &self.accept_eviction)
+            .field("accept_split_brain", &self.accept_split_brain)
             .field("durable", &self.durable)
             .field("retention", &self.retention)
             .field("log_entries", &self.log_entries)
@@ -193,6 +197,7 @@ impl RedisConfig {
             max_ttl: MAX_TTL,
             trust_empty_store: false,
             accept_eviction: None,
+            accept_split_brain: false,
             durable: false,
             retention: Duration::from_hours(24),
             log_entries: 100_000,
@@ -213,9 +218,9 @@ impl RedisConfig {
     /// Creates a configuration from a URL and its query parameters.
     ///
     /// The parameters are `client` (`redis` or `fred`), `namespace`, `max_ttl` or `max_ttl_seconds`,
-    /// `connect_timeout`, `trust_empty_store`, `accept_eviction`, `durable`, `retention` (a duration
-    /// such as `72h`) or `retention_seconds`, `log_entries`, `cleanup`, `sharded` and
-    /// `listen_bytes`. Authentication and TLS parameters are left in [`url`](Self::url).
+    /// `connect_timeout`, `trust_empty_store`, `accept_eviction`, `accept_split_brain`, `durable`,
+    /// `retention` (a duration such as `72h`) or `retention_seconds`, `log_entries`, `cleanup`, `sharded`
+    /// and `listen_bytes`. Authentication and TLS parameters are left in [`url`](Self::url).
     ///
     /// # Errors
     /// Fails if a parameter is unknown or has an invalid value.
@@ -261,6 +266,7 @@ impl RedisConfig {
 
         query.set("namespace", &mut self.namespace)?;
         query.set("trust_empty_store", &mut self.trust_empty_store)?;
+        query.set("accept_split_brain", &mut self.accept_split_brain)?;
         query.set("durable", &mut self.durable)?;
         query.set("cleanup", &mut self.cleanup)?;
         query.set("log_entries", &mut self.log_entries)?;
@@ -333,6 +339,12 @@ impl RedisConfig {
     /// Accepts a `maxmemory-policy` that evicts keys.
     pub fn accept_eviction(mut self, policy: impl Into<String>) -> Self {
         self.accept_eviction = Some(policy.into());
+        self
+    }
+
+    /// Sets whether to accept `min-replicas-*` settings that allow two holders after a failover.
+    pub fn accept_split_brain(mut self, accept: bool) -> Self {
+        self.accept_split_brain = accept;
         self
     }
 

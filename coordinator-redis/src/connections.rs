@@ -24,7 +24,7 @@ use crate::guarantees::{self, Settings};
 use crate::identity::IdentityCheck;
 use crate::names::{Names, Tag};
 use crate::notifier::Notifier;
-use crate::partition_risk::RiskLog;
+use crate::partition_risk::{self, RiskLog};
 use crate::pubsub_mode;
 use crate::read_only;
 use crate::reply::Value;
@@ -104,6 +104,7 @@ impl Connections {
     ) -> Result<Arc<Self>, ConnectError> {
         let user = endpoint.login.user.clone().unwrap_or_default();
         let database = endpoint.database;
+        let follows_promotions = endpoint.follows_promotions();
         let shared_config = Arc::new(config.clone());
         let closer = factory.closer();
         let open_client: ClientOpener = Box::new(move || {
@@ -112,7 +113,7 @@ impl Connections {
             let config = shared_config.clone();
             Box::pin(async move { client::connect(&endpoint, factory, &config).await })
         });
-        Self::connect_with(open_client, closer, &user, database, config).await
+        Self::connect_with(open_client, closer, &user, database, follows_promotions, config).await
     }
 
     /// Connects and runs the startup checks. `user` and `database` must match what `open_client`
@@ -122,6 +123,7 @@ impl Connections {
         closer: Closer,
         user: &str,
         database: i64,
+        follows_promotions: bool,
         config: RedisConfig,
     ) -> Precompiled<'_, Result<Arc<Self>, ConnectError>> {
         Precompiled::new(async move {
@@ -131,6 +133,9 @@ impl Connections {
             client.ensure_connected().await?;
             let client = StoreClient::new(client, names.acl_command(user).into());
             let settings = guarantees::probe(&client, &config).await?;
+            if follows_promotions {
+                partition_risk::check(&settings, client.address(), &config)?;
+            }
 
             let own_channel = names.own_channel(rand::random());
             let identity_check = IdentityCheck::new(&config, settings.lag());

@@ -16,10 +16,11 @@ use std::path::PathBuf;
 
 use coordinator_backend_kit::__private::TlsMode::{Require, VerifyCa, VerifyFull};
 use coordinator_backend_kit::__private::{
-    FromParameter, Query, TlsSettings, UrlError, UrlResult, reject_or_warn, reject_password_in,
+    FromParameter, Query, TlsSettings, UrlError, UrlResult, reject_password_in,
 };
-use coordinator_core::__private::{only_scheme, trailing_whitespace, url_mistake};
-use coordinator_core::{has_stray_question_mark, percent_decoded};
+use coordinator_core::__private::{
+    has_stray_question_mark, only_scheme, percent_decoded, trailing_whitespace, url_mistake,
+};
 
 use self::dialects::{ALIASES, IGNORED, SWITCHES, VERIFICATION};
 use crate::error::ConnectError;
@@ -112,6 +113,15 @@ impl fmt::Debug for Login {
 }
 
 impl Endpoint {
+    /// Returns whether this is a Sentinel or multi-host URL, which follows a promoted replica.
+    pub(crate) fn follows_promotions(&self) -> bool {
+        match self.topology {
+            Topology::Server => self.hosts.len() > 1,
+            Topology::Sentinel { .. } => true,
+            Topology::Cluster => false,
+        }
+    }
+
     /// Parses a URL. Errors never quote text that could contain a password.
     pub(crate) fn parse(url: &str) -> Result<Self, ConnectError> {
         if let Some(mistake) = url_mistake(url) {
@@ -238,11 +248,9 @@ fn take_tls(
     mut uses_tls: bool,
     is_socket: bool,
 ) -> UrlResult<Option<TlsSettings>> {
-    let is_strict = query.take("tls_strict")?.unwrap_or(false);
-    let ignore = |problem, fix| reject_or_warn(is_strict, problem, fix).map_err(UrlError::Other);
+    query.skip_tls_strict()?;
     if is_socket && uses_tls {
-        uses_tls = false;
-        ignore("`rediss` is ignored on a Unix socket", "use `redis+unix`")?;
+        return Err("TLS is not available on a Unix socket; use `redis+unix`".into());
     }
     for switch in query.take_all(SWITCHES)? {
         uses_tls |= bool::parse(&switch)?;
@@ -263,12 +271,12 @@ fn take_tls(
         return Err("the TLS parameters contradict each other; keep only `tls_verify`".into());
     }
     if modes.iter().any(|other| *other > mode) {
-        ignore("a second `tls_verify` is ignored", "keep only one")?;
+        return Err("the `tls_verify` parameters contradict each other; keep only one".into());
     }
 
     let files = [take_first(query, "ca")?, take_first(query, "cert")?, take_first(query, "key")?];
-    let settings = TlsSettings::from_files(mode, files, is_strict)
-        .ok_or("`cert` and `key` must be set together")?;
+    let settings =
+        TlsSettings::from_files(mode, files).ok_or("`cert` and `key` must be set together")?;
     if uses_tls && is_socket {
         return Err("TLS is not available on a Unix socket; remove `ssl` and `tls`".into());
     }

@@ -218,6 +218,20 @@ pub enum ConnectError {
         /// The `maxmemory-policy`.
         policy: String,
     },
+    /// The URL follows failovers, but a primary that is cut off from its replicas would keep
+    /// accepting writes for longer than a lease lasts.
+    // I8
+    #[error(
+        "the Redis primary found via {host} accepts writes for too long when it is cut off from \
+         its replicas, so two processes could hold the same lease after a failover; on the \
+         primary and every replica, {remedy}, or accept the risk with `accept_split_brain=true`"
+    )]
+    SplitBrain {
+        /// The addresses of the servers or Sentinels.
+        host: String,
+        /// The settings to change.
+        remedy: String,
+    },
 }
 
 impl ConnectError {
@@ -279,7 +293,8 @@ impl ConnectError {
             | Self::OtherMaxTtl { .. }
             | Self::NoShardedChannels { .. }
             | Self::ShardedChannels { .. }
-            | Self::Evicts { .. } => false,
+            | Self::Evicts { .. }
+            | Self::SplitBrain { .. } => false,
         }
     }
 }

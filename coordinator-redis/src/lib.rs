@@ -88,6 +88,7 @@
 //!
 //! **Without `min-replicas-to-write` (and Redis 6.2.7 or later), two processes can hold the same
 //! lease,** because a partitioned primary keeps renewing leases for the clients that can reach it.
+//! With a Sentinel or multi-host URL, `connect` therefore rejects settings that are known to be unsafe.
 //!
 //! | Cause | Detected |
 //! |---|---|
@@ -99,9 +100,9 @@
 //! | Flush with `trust_empty_store` | On the next request from a process that used the store before |
 //! | Deleting, evicting or importing keys other than the identity key | **Never** |
 //!
-//! In the last three cases, a lease can be granted twice until the loss is detected. Versions up to
-//! 0.1.1 detect none of these cases. Stop all processes before such a restore, or start a
-//! quarantine in the same transaction with `HSET {<namespace>:}:identity: run_id restored`. In a
+//! In the last three cases, a lease can be granted twice until the loss is detected. Stop all
+//! processes before such a restore, or start a quarantine in the same transaction with
+//! `HSET {<namespace>:}:identity: run_id restored`. In a
 //! cluster, do this for each group's `{<namespace>:<group>}:identity:` key. `coordinator restored`
 //! does the same for a whole namespace.
 //!
@@ -109,8 +110,7 @@
 //!
 //! Expiry times use the server clock. If the clock steps back, a lease, membership, reservation or
 //! quarantine may expire too far in the future. The next request that reads it shortens it to one
-//! TTL. Steps of a second or more are logged. Leases granted by versions up to 0.1.1 are shortened
-//! to `max_ttl`.
+//! TTL. Steps of a second or more are logged.
 //!
 //! # Sentinel and Cluster
 //!
@@ -170,12 +170,6 @@
 //! uses about 11 MB. The namespace records the highest deleted token, and new tokens are always
 //! higher. Tokens are derived from the clock, so after a backward step, locks aren't deleted until
 //! the clock has caught up with their tokens.
-//!
-//! Versions up to 0.1.1 ignore the highest deleted token, so their tokens can decrease if the clock
-//! steps back by more than two minutes. In a cluster, those versions also delete the record of that
-//! token once a group has no members or locks, so the group's next lock has to wait out a
-//! quarantine. This only affects code that uses locks without joining the group, and stops once all
-//! processes are upgraded.
 //!
 //! # Connections
 //!
@@ -257,7 +251,7 @@ pub use probe::Probe;
 /// Internals for the `coordinator` command. They can change in any release.
 #[doc(hidden)]
 pub mod __private {
-    use coordinator_core::trust::DEFAULT_TTL;
+    use coordinator_core::DEFAULT_TTL;
 
     pub use crate::partition_risk::PartitionRisk;
     use crate::{Probe, RedisConfig};

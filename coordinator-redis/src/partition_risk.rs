@@ -1,9 +1,11 @@
-//! Warns if a partitioned primary would accept writes for long enough to break a lease (I8).
+//! Detects a primary that would accept writes during a partition for long enough to break a lease (I8).
 
 use std::time::Duration;
 
-use coordinator_core::trust::DEFAULT_TTL;
+use coordinator_core::DEFAULT_TTL;
 
+use crate::config::RedisConfig;
+use crate::error::ConnectError;
 use crate::guarantees::{LAG_GRANULARITY, Settings, UNLIMITED};
 
 /// Settings under which a failover can give a lease two holders.
@@ -31,6 +33,22 @@ impl PartitionRisk {
             consequence: format!("two processes could hold {lease}"),
             remedy: remedy(ttl.min(DEFAULT_TTL)),
         })
+    }
+}
+
+/// Rejects a primary whose settings are known to be unsafe for the default TTL. Only call this at
+/// startup, and for a URL that follows promotions. A single host's replicas may be just backups.
+pub(crate) fn check(
+    settings: &Settings,
+    host: String,
+    config: &RedisConfig,
+) -> Result<(), ConnectError> {
+    let is_readable = settings.get("min-replicas-max-lag").is_some();
+    match PartitionRisk::of(settings, DEFAULT_TTL) {
+        Some(risk) if is_readable && !config.accept_split_brain => {
+            Err(ConnectError::SplitBrain { host, remedy: risk.remedy })
+        }
+        _ => Ok(()),
     }
 }
 

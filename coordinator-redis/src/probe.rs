@@ -18,7 +18,7 @@ use crate::names::{Names, Tag};
 use crate::script::{Script, script};
 use crate::server_info::{self, ServerInfo};
 use crate::store_error::unusable;
-use crate::{connections, pubsub_mode, store_status};
+use crate::{connections, partition_risk, pubsub_mode, store_status};
 
 static SERVER_INFO: Script = script!(DryRun, "server_info");
 static SNAPSHOT: Script = script!(DryRun, "member_snapshot");
@@ -29,6 +29,7 @@ pub struct Probe {
     config: RedisConfig,
     names: Names,
     client: StoreClient,
+    follows_promotions: bool,
     pub(crate) settings: Settings,
 }
 
@@ -47,10 +48,11 @@ impl Probe {
             let names = Names::new(&config.namespace)?;
             let factory = client::factory(&endpoint, &config)?;
             let client = client::connect(&endpoint, factory, &config).await?;
+            let follows_promotions = endpoint.follows_promotions();
             let user = endpoint.login.user.unwrap_or_default();
             let client = StoreClient::new(client, names.acl_command(&user).into());
             let settings = guarantees::read(&client).await?;
-            Ok(Self { config, names, client, settings })
+            Ok(Self { config, names, client, follows_promotions, settings })
         })
     }
 
@@ -73,6 +75,12 @@ impl Probe {
     pub async fn check_server(&self) -> Result<(), ConnectError> {
         guarantees::probe(&self.client, &self.config).await?;
         Ok(())
+    }
+
+    /// Returns whether the backend would reject the `min-replicas-*` settings.
+    pub fn refuses_split_brain(&self) -> bool {
+        self.follows_promotions
+            && partition_risk::check(&self.settings, self.client.address(), &self.config).is_err()
     }
 
     /// Performs a dry run of backend startup and returns the group's remaining quarantine.

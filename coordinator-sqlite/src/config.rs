@@ -9,9 +9,8 @@ use coordinator_backend_kit::__private::{
     reject_password_in,
 };
 use coordinator_backend_kit::{RecordBackend, StoreError};
-use coordinator_core::__private::{excerpt, url_mistake};
-use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{Backend, ErrorKind, percent_decoded, with_causes};
+use coordinator_core::__private::{excerpt, percent_decoded, url_mistake};
+use coordinator_core::{Backend, ErrorKind, MAX_TTL, with_causes};
 
 use crate::database::Database;
 use crate::ownership::{create_database, sibling};
@@ -133,7 +132,7 @@ impl SqliteConfig {
         }
         query.set("fast_death", &mut self.fast_death)?;
         // Ignored, because this backend has no TLS and can tell a new file from a lost one.
-        query.take::<bool>("tls_strict")?;
+        query.skip_tls_strict()?;
         query.take::<bool>("trust_empty_store")?;
         // The backend always creates, migrates and cleans up its file.
         query.take_with(&["mode"], |mode| mode.one_of(&[("rwc", ())]))?;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use coordinator_core::trust::MIN_TTL;
+use coordinator_core::MIN_TTL;
 
 /// Formats the value as older versions expect it. They compare the text with their own.
 pub(crate) fn format(max_ttl: Duration) -> String {

@@ -4,8 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::trust::MIN_TTL;
-use coordinator_core::{Backend, StoreId};
+use coordinator_core::{Backend, MIN_TTL, StoreId};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::Notify;

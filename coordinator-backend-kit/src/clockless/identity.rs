@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::rules::RequestContext;
-use coordinator_core::trust::{LeaseTiming, MAX_TTL};
-use coordinator_core::{MemoryId, Moment, QuarantineCause};
+use coordinator_core::trust::LeaseTiming;
+use coordinator_core::{MAX_TTL, MemoryId, Moment, QuarantineCause};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

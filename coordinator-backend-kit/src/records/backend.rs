@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::trust::{MAX_TTL, MIN_TTL};
-use coordinator_core::{Backend, StoreId};
+use coordinator_core::{Backend, MAX_TTL, MIN_TTL, StoreId};
 
 use super::liveness::Liveness;
 use super::namespace::{IfEmpty, Namespace, with_timeout};

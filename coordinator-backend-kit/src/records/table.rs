@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_core::MAX_TTL;
 use coordinator_core::Moment;
 use coordinator_core::rules::{LeaseRecord, RequestContext};
-use coordinator_core::trust::MAX_TTL;
 use serde_json::Value;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};

@@ -14,7 +14,7 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 
 use super::x509::CertificateFields;
 use super::{EXTRA_ROOTS, TlsFile, TlsFileError, add_roots, root_certificates};
-use crate::security::{record_protection, strict_or_warn};
+use crate::security::record_protection;
 use crate::tls_settings::{CommonName, TlsData, TlsMode, TlsSettings};
 
 impl TlsSettings {
@@ -25,17 +25,14 @@ impl TlsSettings {
     ) -> Result<Arc<dyn ServerCertVerifier>, TlsFileError> {
         let mut roots = RootCertStore::empty();
         let mut pinned = vec![];
-        let mut sources = vec![];
         if self.mode >= TlsMode::VerifyCa {
-            if self.roots.is_none() || self.keeps_system_roots {
+            if let Some(data) = &self.roots {
+                pinned = add_roots(&mut roots, data)?;
+            } else {
                 roots = root_certificates(None)?;
                 pinned = EXTRA_ROOTS.get().cloned().unwrap_or_default();
-                sources.push("the system's CAs");
             }
-            if let Some(data) = &self.roots {
-                pinned.extend(add_roots(&mut roots, data)?);
-                sources.push("the configured CA");
-            } else if roots.is_empty() {
+            if roots.is_empty() {
                 let reason = "this system has no root certificates; specify a CA file";
                 return Err(TlsFile::Roots.error(&TlsData::File("system".into()), reason));
             }
@@ -45,7 +42,7 @@ impl TlsSettings {
             common_name: self.common_name,
             roots,
             pinned,
-            sources: sources.join(" and "),
+            source: if self.roots.is_some() { "the configured CA" } else { "the system's CAs" },
             algorithms: provider.signature_verification_algorithms,
         }))
     }
@@ -58,24 +55,16 @@ struct Verifier {
     roots: RootCertStore,
     pinned: Vec<CertificateDer<'static>>,
     /// Describes `roots`.
-    sources: String,
+    source: &'static str,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Verifier {
-    /// Returns how much was verified.
-    fn check_common_name(&self, pinned: &CertificateFields, host: &str) -> Result<TlsMode, Error> {
-        if self.common_name != CommonName::Unsupported && pinned.has_common_name(host) {
-            return Ok(TlsMode::VerifyFull);
+    fn check_common_name(&self, pinned: &CertificateFields, host: &str) -> Result<(), Error> {
+        if self.common_name == CommonName::MustMatch && pinned.has_common_name(host) {
+            return Ok(());
         }
-        // This warning needs a handshake, because a self-signed certificate's file looks like any CA's.
-        let problem =
-            "the server's pinned certificate is accepted, although it is for another host name";
-        let is_strict = self.common_name != CommonName::ShouldMatch;
-        if strict_or_warn(is_strict, problem, "reject it, after you have reissued it") {
-            return Err(CertificateError::NotValidForName.into());
-        }
-        Ok(TlsMode::VerifyCa)
+        Err(CertificateError::NotValidForName.into())
     }
 }
 
@@ -88,7 +77,6 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let mut protection = self.mode.max(TlsMode::Require);
         let pinned = self
             .pinned
             .iter()
@@ -109,11 +97,11 @@ impl ServerCertVerifier for Verifier {
 
         if self.mode == TlsMode::VerifyFull {
             match pinned.filter(|pinned| !pinned.has_alternative_names()) {
-                Some(pinned) => protection = self.check_common_name(&pinned, &name.to_str())?,
+                Some(pinned) => self.check_common_name(&pinned, &name.to_str())?,
                 None => verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?,
             }
         }
-        record_protection(protection, &self.sources);
+        record_protection(self.mode.max(TlsMode::Require), self.source);
         Ok(ServerCertVerified::assertion())
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coordinator_backend_kit::__private::{
-    CommonName, TlsData, TlsMode, TlsSettings, crypto_provider, record_protection, reject_or_warn,
+    CommonName, TlsData, TlsMode, TlsSettings, crypto_provider, record_protection,
 };
 use coordinator_core::BoxError;
 use http::Uri;
@@ -37,7 +37,6 @@ impl Tls {
         let settings = TlsSettings {
             mode: if verifies { TlsMode::VerifyFull } else { TlsMode::Require },
             roots: config.root_cert.clone().map(TlsData::Der),
-            keeps_system_roots: false,
             common_name: CommonName::Unsupported,
             identity,
         };
@@ -90,27 +89,27 @@ impl Tls {
     }
 }
 
-/// Reports the settings with which `kubectl` would be more careful. Fails if `is_strict`.
-pub(crate) fn check_security(config: &Config, server: &Uri, is_strict: bool) -> Result<(), String> {
+/// Rejects the settings with which `kubectl` would be more careful.
+pub(crate) fn check_security(config: &Config, server: &Uri) -> Result<(), String> {
     let user = &config.auth_info;
     let has_ca = config.root_cert.is_some();
     if is_https(server) {
         if has_ca && config.accept_invalid_certs {
-            let problem = "`insecure-skip-tls-verify` overrides `certificate-authority`";
-            reject_or_warn(is_strict, problem, "remove one from the kubeconfig")?;
+            let problem = "`insecure-skip-tls-verify` contradicts `certificate-authority`";
+            return Err(format!("{problem}; remove one from the kubeconfig"));
         }
         return Ok(());
     }
     record_protection(TlsMode::Disable, "");
     let has_secret = user.token.is_some() || user.token_file.is_some() || user.password.is_some();
     let problem = if has_secret || user.exec.is_some() || user.auth_provider.is_some() {
-        "the kubeconfig's credentials go unencrypted to an `http://` server"
+        "the kubeconfig's credentials would go unencrypted to an `http://` server"
     } else if has_ca || user.client_key.is_some() || user.client_key_data.is_some() {
-        "the kubeconfig's certificates are ignored for an `http://` server"
+        "the kubeconfig's certificates can't be used with an `http://` server"
     } else {
         return Ok(());
     };
-    reject_or_warn(is_strict, problem, "use `https://`, or remove them")
+    Err(format!("{problem}; use `https://`, or remove them"))
 }
 
 fn is_https(url: &Uri) -> bool {

@@ -175,7 +175,7 @@ mod tests {
             let _sqlx = is_allowed.then_some(sqlx);
 
             let mut near: Stream = Box::new(near);
-            let tls = crate::tls::settings(&options, false);
+            let tls = crate::tls::settings(&options);
             let outcome = authenticate(&mut client, &mut near, &Settings::of(&options, &tls)).await;
             assert_eq!(outcome.is_ok(), is_allowed);
             drop(near);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use coordinator_backend_kit::__private::{TlsMode, TlsSettings};
 use coordinator_backend_kit::TlsFileError;
-use coordinator_core::percent_decoded;
+use coordinator_core::__private::percent_decoded;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use sqlx::ConnectOptions as _;

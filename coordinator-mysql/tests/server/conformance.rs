@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use coordinator_conformance::proxy::Proxy;
 use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
-use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{Backend, async_trait};
+use coordinator_core::{Backend, MAX_TTL, async_trait};
 use coordinator_mysql::{MySqlBackend, MySqlConfig};
 use coordinator_servers::MySql;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, MySqlConnection};

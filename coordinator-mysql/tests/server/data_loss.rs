@@ -147,7 +147,7 @@ async fn expiries_are_shortened_after_the_clock_is_set_back() {
     let backend = sandbox.backend().await;
     let (locks, members) = (backend.locks.unwrap(), backend.members.unwrap());
     let mut short = claim("k");
-    short.ttl = coordinator_core::trust::MIN_TTL;
+    short.ttl = coordinator_core::MIN_TTL;
     locks.acquire(&short).await.unwrap();
     let join = Join::new("g".into(), "m".into(), Instance::from_random(1), short.ttl);
     members.join(&join).await.unwrap();

@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use coordinator_conformance::proxy::Proxy;
-use coordinator_core::trust::MIN_TTL;
-use coordinator_core::{Acquisition, ErrorKind, StoreChange};
+use coordinator_core::{Acquisition, ErrorKind, MIN_TTL, StoreChange};
 use futures_util::future::join_all;
 
 use crate::sandbox::{FAILOVER, RESTART, Sandbox, claim, connect, until};

@@ -1,6 +1,6 @@
-//! Encrypted connections, using either sqlx's TLS or the backend's relay.
+//! Encrypted connections. They use the relay, except that the `tls` feature leaves those without a CA
+//! to sqlx.
 
-use std::convert::identity;
 use std::fs;
 
 use coordinator_core::Backend;
@@ -14,11 +14,6 @@ use crate::connecting::failure;
 use crate::sandbox::{Sandbox, TTL, connect, private_server, take, until};
 
 const SESSIONS: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = '$'";
-
-/// Strict settings use the relay even with the `tls` feature.
-fn force_tls_relay(config: MySqlConfig) -> MySqlConfig {
-    config.tls_strict(true)
-}
 
 /// Returns the paths of a new CA, and of a certificate and key that it issued for 127.0.0.1.
 fn certificates(folder: &Folder, name: &str) -> [String; 3] {
@@ -52,23 +47,13 @@ async fn both_sides_verify_certificates() {
     let Some(server) = server_with(&ours) else {
         return;
     };
-    for choose in [identity, force_tls_relay] {
-        verifies(&server, &ours, &other, choose).await;
-    }
-}
-
-async fn verifies(
-    server: &MySql,
-    [ca, cert, key]: &[String; 3],
-    other: &str,
-    choose: fn(MySqlConfig) -> MySqlConfig,
-) {
-    let sandbox = Sandbox::on(server);
+    let [ca, cert, key] = &ours;
+    let sandbox = Sandbox::on(&server);
     sandbox.run("CREATE USER $ IDENTIFIED BY 'SECRET' REQUIRE X509; GRANT ALL ON app.* TO $").await;
     let url = server.url_as(&sandbox.prefix, "SECRET");
-    let config = |query: &str| choose(sandbox.config_at(&format!("{url}?{query}")));
+    let config = |query: &str| sandbox.config_at(&format!("{url}?{query}"));
     let by_name = url.replace("127.0.0.1", "localhost");
-    let by_name = |query: &str| choose(sandbox.config_at(&format!("{by_name}?{query}")));
+    let by_name = |query: &str| sandbox.config_at(&format!("{by_name}?{query}"));
 
     let plain = MySqlBackend::connect(config("ssl-mode=disabled")).await.unwrap_err();
     // MySQL's `caching_sha2_password` fails before the server can reject the login.
@@ -119,7 +104,7 @@ async fn the_relay_supports_inline_certificates_and_each_login_plugin() {
             .ssl_client_key_from_pem(&key);
         let config = |password| {
             let config = MySqlConfig::new(options.clone().password(password));
-            force_tls_relay(config.prefix(&sandbox.prefix).max_ttl(TTL).trust_empty_store(true))
+            config.prefix(&sandbox.prefix).max_ttl(TTL).trust_empty_store(true)
         };
         let refused = failure(config("SECRET"), "Access denied").await;
         assert!(matches!(refused, ConnectError::LoginRefused { .. }));
@@ -140,19 +125,18 @@ async fn a_login_without_tls_works_after_the_server_has_forgotten_the_password()
     };
     let sandbox = Sandbox::on(&server);
     let config = sandbox.config_at(&format!("{}?ssl-mode=disabled", server.url()));
-    for choose in [identity, force_tls_relay] {
-        sandbox.run("FLUSH PRIVILEGES").await;
-        for _ in 0..2 {
-            let backend = MySqlBackend::connect(choose(config.clone())).await.unwrap();
-            assert!(!diagnose(&backend).await.unwrap().relies_on_login_cache);
-        }
+    sandbox.run("FLUSH PRIVILEGES").await;
+    for _ in 0..2 {
+        let backend = MySqlBackend::connect(config.clone()).await.unwrap();
+        assert!(!diagnose(&backend).await.unwrap().relies_on_login_cache);
     }
 }
 
 #[tokio::test]
 async fn connections_are_closed_cleanly_even_if_the_program_exits() {
     let folder = Folder::new(None).unwrap();
-    let Some(server) = server_with(&certificates(&folder, "ours")) else {
+    let files = certificates(&folder, "ours");
+    let Some(server) = server_with(&files) else {
         return;
     };
     let sandbox = Sandbox::on(&server);
@@ -165,7 +149,8 @@ async fn connections_are_closed_cleanly_even_if_the_program_exits() {
         let status = sqlx::query_as("SHOW GLOBAL STATUS LIKE 'Aborted_clients'");
         status.fetch_one(&sandbox.pool).await.unwrap()
     };
-    for config in [config("required"), force_tls_relay(config("required")), config("disabled")] {
+    let relayed = format!("verify_ca&ssl-ca={}", files[0]);
+    for config in ["required", &relayed, "disabled"].map(config) {
         // A connection that is given up as silent is aborted, so look for one clean run.
         let is_clean = async || {
             let (before, config) = (aborted().await, config.clone());
@@ -181,7 +166,7 @@ async fn connections_are_closed_cleanly_even_if_the_program_exits() {
 }
 
 #[tokio::test]
-async fn the_relay_uses_plaintext_only_if_tls_is_merely_preferred() {
+async fn plaintext_is_only_used_if_tls_is_merely_preferred() {
     let settings = ["--loose-skip-ssl", "--tls-version="];
     let Some(server) = private_server(&settings) else {
         return;
@@ -189,9 +174,9 @@ async fn the_relay_uses_plaintext_only_if_tls_is_merely_preferred() {
     let url = server.url();
     let config = |mode| {
         let config = MySqlConfig::from_url(&format!("{url}?ssl-mode={mode}")).unwrap();
-        force_tls_relay(config.max_ttl(TTL).trust_empty_store(true))
+        config.max_ttl(TTL).trust_empty_store(true)
     };
-    for mode in ["required", "verify_ca", "verify_identity"] {
+    for mode in ["required", "verify_ca", "verify_identity", "verify_ca&ssl-ca=ca.pem"] {
         failure(config(mode), "server does not support TLS").await;
     }
     match MySqlBackend::connect(config("preferred")).await {

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
-use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{Backend, async_trait};
+use coordinator_core::{Backend, MAX_TTL, async_trait};
 use coordinator_sqlite::SqliteConfig;
 use tempfile::TempDir;
 
