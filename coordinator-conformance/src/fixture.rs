@@ -7,10 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{
     AssignmentStore, Backend, CheckpointStore, ClusterBus, LockBackend, MAX_DOCUMENT_BYTES,
-    MembershipStore, async_trait,
+    MAX_TTL, MembershipStore, async_trait,
 };
 
 use crate::skip::Skip;

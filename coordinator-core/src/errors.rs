@@ -159,8 +159,8 @@ mod tests {
     use std::error::Error;
 
     use super::*;
-    use crate::WireError;
     use crate::machine::vote::BadMessage;
+    use crate::wire::WireError;
 
     #[derive(Debug, thiserror::Error)]
     #[error("outer")]

@@ -83,13 +83,6 @@ impl Guarantees {
         self.0.get(&guarantee)
     }
 
-    /// The old name of [`Self::report`].
-    #[deprecated(note = "renamed to `report`")]
-    #[doc(hidden)]
-    pub fn finding(&self, guarantee: Guarantee) -> Option<&GuaranteeReport> {
-        self.report(guarantee)
-    }
-
     /// Iterates over all reports.
     pub fn iter(&self) -> impl Iterator<Item = (Guarantee, &GuaranteeReport)> {
         self.0.iter().map(|(guarantee, report)| (*guarantee, report))

@@ -35,9 +35,8 @@
 //!
 //! # Stability
 //!
-//! Items hidden from this documentation are meant for Coordinator's own crates. Hidden items from
-//! earlier releases remain available, but new code shouldn't use them, except to forward a trait's
-//! methods. The `__private` module is not public API and can change in any release.
+//! Items hidden from this documentation are meant for Coordinator's own crates. They can change in any
+//! release, so don't use them, except to forward a trait's methods.
 
 // Ids such as T1 in comments refer to the rules in docs/internals/protocols.md.
 
@@ -64,7 +63,6 @@ mod numbers;
 pub mod properties;
 #[doc(hidden)]
 pub mod relay;
-mod renamed;
 mod requests;
 mod routing;
 pub mod rules;
@@ -133,22 +131,14 @@ pub use topic::Topic;
 pub use ttl::{BadTtl, DEFAULT_TTL, MAX_TTL, MIN_TTL};
 pub use urls::without_passwords;
 
-// Internal items that earlier releases exposed at these paths. Add new ones to `__private`.
-#[doc(hidden)]
-pub use document::{Evidence, IllegalStep};
-#[doc(hidden)]
-pub use urls::{end_of_login, has_stray_question_mark, percent_decoded};
-#[doc(hidden)]
-pub use wire::WireError;
-
 /// Internals shared with Coordinator's other crates. This is not public API and is exempt from
 /// semver.
 #[doc(hidden)]
 pub mod __private {
     pub use crate::checkpoint::{SCHEDULE_PREFIX, SCHEDULE_REQUESTS};
     pub use crate::controls::{ControlRecord, Restart, work_in};
-    pub use crate::document::HOLDING_FORMATS;
     pub use crate::document::resizing::{RESIZE_UNFINISHED, resize_placeholder, resizing_from};
+    pub use crate::document::{Evidence, HOLDING_FORMATS, IllegalStep};
     pub use crate::excerpt::excerpt;
     pub use crate::items::{
         CHECKPOINT_PREFIX, ITEM_SET_BYTES, ItemList, MAX_ITEM_NAME_BYTES, check_item,
@@ -166,26 +156,8 @@ pub mod __private {
         explain_masked_url, masked_url, trailing_whitespace, url_mistake,
     };
     pub use crate::urls::{
-        mask_user_in, only_scheme, quoted_parameter, split_scheme, unquotable_query,
+        end_of_login, has_stray_question_mark, mask_user_in, only_scheme, percent_decoded,
+        quoted_parameter, split_scheme, unquotable_query,
     };
+    pub use crate::wire::WireError;
 }
-
-use renamed::renamed;
-
-renamed!(assignment::PlannerFence as Lead, "renamed to `PlannerFence`");
-renamed!(guard::LeaseGuard as Held, "renamed to `LeaseGuard`");
-renamed!(guard::ShardGuard as HeldShard, "renamed to `ShardGuard`");
-renamed!(member::HeartbeatOutcome as Beat, "renamed to `HeartbeatOutcome`");
-
-#[deprecated(note = "renamed to `NotDurable`")]
-#[doc(hidden)]
-pub type KeepsNothing = NotDurable;
-#[deprecated(note = "renamed to `MemberLife`")]
-#[doc(hidden)]
-pub type Life = (MemberId, Incarnation);
-#[deprecated(note = "renamed to `GuaranteeReport`")]
-#[doc(hidden)]
-pub type Finding = GuaranteeReport;
-#[deprecated(note = "renamed to `PlacementInput`")]
-#[doc(hidden)]
-pub type Question<'a> = PlacementInput<'a>;

@@ -14,7 +14,7 @@ use crate::guarantees::Guarantees;
 use crate::names::{Key, MemberId, MemoryId, StoreId};
 use crate::numbers::{ClaimId, FencingToken, Instance};
 use crate::store_status::{StoreChange, StoreStatus};
-use crate::trust::MAX_TTL;
+use crate::ttl::MAX_TTL;
 
 /// Stands in for the key in errors about the namespace as a whole.
 pub const STORE_KEY: &str = "store settings";

@@ -10,7 +10,7 @@ use crate::errors::MembershipError;
 use crate::guarantees::Guarantees;
 use crate::names::{Group, Keyspace, MemberId, MemoryId, StoreId};
 use crate::numbers::{Epoch, Incarnation, Instance, ShardId, Version};
-use crate::trust::MAX_TTL;
+use crate::ttl::MAX_TTL;
 
 /// The maximum number of members in a group.
 // See S10.

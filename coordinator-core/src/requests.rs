@@ -6,7 +6,7 @@ use crate::assignment::{MAX_DOCUMENT_BYTES, Swap};
 use crate::lock::Claim;
 use crate::member::{Heartbeat, Join, MAX_METADATA_BYTES, Profile};
 use crate::names::{BadName, Group, Key, Keyspace, MAX_NAME_BYTES, MAX_SCOPED_BYTES, MemberId};
-use crate::trust::{BadTtl, MIN_TTL};
+use crate::ttl::{BadTtl, MIN_TTL};
 
 /// Why a request is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

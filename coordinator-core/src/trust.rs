@@ -9,8 +9,7 @@
 use std::time::Duration;
 
 use crate::time::Moment;
-#[doc(hidden)]
-pub use crate::ttl::{BadTtl, DEFAULT_TTL, MAX_TTL, MIN_TTL};
+use crate::ttl::{BadTtl, DEFAULT_TTL, MAX_TTL, MIN_TTL};
 
 /// The highest `max_ttl` that any store accepts.
 const HIGHEST_LIMIT: Duration = Duration::from_hours(24);
@@ -36,10 +35,6 @@ pub struct LeaseTiming {
     /// Whether the holder stops its work before the trust window ends.
     stops_early: bool,
 }
-
-#[deprecated(note = "renamed to `LeaseTiming`")]
-#[doc(hidden)]
-pub type Trust = LeaseTiming;
 
 impl LeaseTiming {
     /// Creates a `LeaseTiming` with the default margin: 10% of `ttl`, but at least 50 ms.
@@ -189,24 +184,10 @@ impl LeaseTiming {
         self.fraction(10, Duration::from_secs(3))
     }
 
-    /// The old name of [`Self::clock_check_interval`].
-    #[deprecated(note = "renamed to `clock_check_interval`")]
-    #[doc(hidden)]
-    pub const fn look_every(&self) -> Duration {
-        self.clock_check_interval()
-    }
-
     /// Returns how long to wait to be sure that `duration` has elapsed on any other clock.
     // See A-RATE.
     pub fn with_drift(duration: Duration) -> Duration {
         duration.saturating_add(duration / RATE * 2)
-    }
-
-    /// The old name of [`Self::with_drift`].
-    #[deprecated(note = "renamed to `with_drift`")]
-    #[doc(hidden)]
-    pub fn surely(duration: Duration) -> Duration {
-        Self::with_drift(duration)
     }
 }
 

@@ -14,7 +14,8 @@ use crate::node::operator::Operator;
 pub use crate::node::shown_url::shown_url;
 pub use crate::runtime::context::EarlyStop;
 use crate::runtime::failure_reports::FailureReports;
-pub use crate::runtime::failure_reports::{CRONTAB_PROBLEM, FailureReport, Subject, redacted};
+pub use crate::runtime::failure_reports::{CRONTAB_PROBLEM, FailureReport, Subject};
+pub use crate::runtime::redaction::redacted;
 #[cfg(feature = "schedule")]
 pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, crontab_versions, settle_requests};
 use crate::shards::failing::FailingWork;

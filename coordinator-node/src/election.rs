@@ -4,7 +4,6 @@ mod config;
 pub(crate) mod handover;
 mod leadership;
 mod observer;
-mod second_leader;
 mod transfer;
 pub(crate) mod vote;
 
@@ -18,9 +17,7 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::__private::excerpt;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::trust::LeaseTiming;
-use coordinator_core::{
-    BoxError, FencingToken, Key, LockBackend, Lost, LostCause, Moment, with_causes,
-};
+use coordinator_core::{FencingToken, Key, LockBackend, Lost, LostCause, Moment, with_causes};
 use futures_util::TryFutureExt as _;
 use tokio::sync::Notify;
 use tracing::warn;
@@ -37,7 +34,7 @@ use crate::runtime::failures::Listed;
 use crate::runtime::portable::timeout;
 use crate::runtime::spans;
 use crate::shards::failing::FailingWork;
-use crate::work_error::{WorkError, boxed, unwrapped, wrapped};
+use crate::work_error::{WorkError, unwrapped, wrapped};
 
 /// A handle to a leader election. Cheap to clone.
 ///
@@ -234,20 +231,6 @@ impl Election {
         self.run(move |term| work.clone()(term))
     }
 
-    /// Superseded by [`Self::run_typed`], or [`Self::run_cloned`] with `?` in the work.
-    #[doc(hidden)]
-    pub fn run_with_error<E, F, Fut>(
-        &self,
-        work: F,
-    ) -> impl Future<Output = Result<(), RunError>> + use<E, F, Fut>
-    where
-        F: FnOnce(Leadership) -> Fut + Clone,
-        Fut: Future<Output = Result<(), E>>,
-        E: Into<BoxError>,
-    {
-        self.run_cloned(|term| boxed(work(term)))
-    }
-
     /// Like [`Self::run_cloned`], but returns the work's own error, as
     /// [`Lock::run_typed`](crate::Lock::run_typed) does.
     ///
@@ -415,9 +398,6 @@ impl Election {
                 held.handle.clone(),
                 self.inner.config.priority,
             );
-            if matches!(self.inner.config.by_vote, Some(Quorum::Fixed(_) | Quorum::Urgent)) {
-                second_leader::watch(context, self.name(), held.state.clone());
-            }
             let mut history = self.inner.history.lock();
             history.floor = history.floor.max(Some(token));
             history.last_term = self.inner.config.stall_limit.map(|_| held.state.clone());

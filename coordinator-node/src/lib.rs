@@ -202,19 +202,6 @@ pub use shards::{
 };
 pub use work_error::WorkError;
 
-#[doc(hidden)]
-#[expect(deprecated, reason = "kept for backward compatibility")]
-pub use coordinator_core::{Held, HeldShard};
-#[doc(hidden)]
-pub use node::health::MembershipHealth as Standing;
-
-/// Triggers a warning when the enum's old name is imported. `#[deprecated]` has no effect on
-/// re-exports.
-#[deprecated(note = "renamed to `MembershipHealth`")]
-#[doc(hidden)]
-#[expect(non_snake_case, reason = "must match the enum's old name")]
-pub fn Standing() {}
-
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 mod readme {}

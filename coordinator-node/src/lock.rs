@@ -25,7 +25,7 @@ use crate::node::inner::NodeInner;
 use crate::runtime::failures::Listed;
 use crate::runtime::portable::timeout;
 use crate::runtime::spans;
-use crate::work_error::{WorkError, boxed, unwrapped, wrapped};
+use crate::work_error::{WorkError, unwrapped, wrapped};
 use keys::OwnerTag;
 pub use keys::{LockKeys, LockLease, LockLeaseKind};
 pub use multi::{MultiLock, MultiLockGuard};
@@ -332,34 +332,6 @@ impl Lock {
                 None => Ok(None),
             }
         })
-    }
-
-    /// Superseded by [`Self::run_typed`], or [`Self::run`] with `?` in the work.
-    #[doc(hidden)]
-    pub fn run_with_error<T, E, F, Fut>(
-        &self,
-        work: F,
-    ) -> impl Future<Output = Result<T, RunError>> + use<T, E, F, Fut>
-    where
-        F: FnOnce(LockGuard) -> Fut,
-        Fut: Future<Output = Result<T, E>>,
-        E: Into<BoxError>,
-    {
-        self.run(|held| boxed(work(held)))
-    }
-
-    /// Superseded by [`Self::try_run_typed`], or [`Self::try_run`] with `?` in the work.
-    #[doc(hidden)]
-    pub fn try_run_with_error<T, E, F, Fut>(
-        &self,
-        work: F,
-    ) -> impl Future<Output = Result<Option<T>, RunError>> + use<T, E, F, Fut>
-    where
-        F: FnOnce(LockGuard) -> Fut,
-        Fut: Future<Output = Result<T, E>>,
-        E: Into<BoxError>,
-    {
-        self.try_run(|held| boxed(work(held)))
     }
 
     /// Like [`Self::run`], but returns the work's own error unchanged. Any other failure is converted

@@ -25,7 +25,6 @@ pub use resize::StartPositions;
 use crate::node::Node;
 use crate::node::operator::Operator;
 use crate::runtime::context::Context;
-use crate::runtime::profile_format::obeys_controls;
 use store::Store;
 
 type Result<T, E = PlacementError> = std::result::Result<T, E>;
@@ -165,17 +164,5 @@ impl Placement {
     /// Removes every freeze, including those of individual keyspaces.
     pub async fn unfreeze_all(&self) -> Result<bool> {
         self.apply(Change::Unfreeze(None)).await
-    }
-
-    /// Lists the live members that serve a keyspace but run a version without operator controls.
-    /// A keyspace ignores all controls while one of these members is its planner.
-    pub async fn ignored_by(&self) -> Result<Vec<MemberId>> {
-        let snapshot = self.store.snapshot().await?;
-        let older = snapshot
-            .live()
-            .filter(|member| !member.profile.keyspaces.is_empty() && !obeys_controls(member))
-            .map(|member| member.id.clone())
-            .collect();
-        Ok(older)
     }
 }

@@ -23,6 +23,7 @@ pub(crate) mod portable;
 pub(crate) mod profile_format;
 pub(crate) mod quarantine;
 pub(crate) mod recovery;
+pub(crate) mod redaction;
 pub(crate) mod resilient_subscription;
 pub(crate) mod send_queue;
 pub(crate) mod shared_reads;

@@ -48,7 +48,7 @@ pub use self::catalog::{CRONTAB_KEY, Origin, crontab_versions};
 pub use self::control::crontabs::Crontabs;
 pub use self::control::{ScheduleControl, ScheduleError, settle_requests};
 pub use self::outcome::RunOutcome;
-use self::plan::{Definition, MAX_DETAIL_CHARS};
+use self::plan::Definition;
 pub use self::report::{RunEntry, ScheduleReport, ScheduleStatus};
 pub use self::row::ScheduleRow;
 pub(crate) use self::scheduler::FailureHook;
@@ -64,7 +64,8 @@ use crate::node::Node;
 use crate::node::inner::NodeInner;
 use crate::runtime::failures::Listed;
 use crate::runtime::portable::timeout;
-use crate::work_error::boxed;
+
+const MAX_DESCRIPTION_CHARS: usize = 200;
 
 impl Node {
     /// Creates a cron schedule. Each run starts on only one member of the group. Requires the
@@ -132,7 +133,8 @@ impl Schedule {
     /// Says what the job does, for `coordinator schedules` and the status page. The first 200
     /// characters are stored.
     pub fn description(mut self, text: impl AsRef<str>) -> Self {
-        self.settings.description = Some(text.as_ref().chars().take(MAX_DETAIL_CHARS).collect());
+        self.settings.description =
+            Some(text.as_ref().chars().take(MAX_DESCRIPTION_CHARS).collect());
         self
     }
 
@@ -308,17 +310,6 @@ impl Schedule {
         Fut: Future<Output = WorkResult>,
     {
         self.run(move |run| work.clone()(run)).await
-    }
-
-    /// Superseded by [`Self::run_cloned`] with `?` in the work.
-    #[doc(hidden)]
-    pub async fn run_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
-    where
-        F: FnOnce(ScheduledRun) -> Fut + Clone,
-        Fut: Future<Output = Result<(), E>>,
-        E: Into<BoxError>,
-    {
-        self.run_cloned(|run| boxed(work(run))).await
     }
 
     pub(crate) fn for_crontab(mut self, starts_after: Option<Timestamp>) -> Self {

@@ -25,9 +25,7 @@ mod source_check;
 #[cfg(feature = "postgres")]
 mod table_source;
 
-use std::future::Future;
-
-use coordinator_core::{BoxError, Keyspace, Layout};
+use coordinator_core::Keyspace;
 
 #[cfg(feature = "postgres")]
 pub use batches::Batches;
@@ -41,7 +39,7 @@ pub use manual::{Shards, forward_shards};
 pub use router::Router;
 pub use sharding::Sharding;
 
-use crate::errors::{AcquireError, RunError};
+use crate::errors::AcquireError;
 use crate::node::Node;
 use crate::shards::keyspace::ShardConfig;
 
@@ -50,36 +48,6 @@ impl Node {
     /// members that serve the keyspace.
     pub fn sharding(&self, config: impl Into<ShardConfig>) -> Sharding {
         Sharding { node: self.inner.clone(), config: config.into() }
-    }
-
-    /// Superseded by [`Sharding::run`].
-    #[doc(hidden)]
-    pub async fn run_shards<F, Fut>(
-        &self,
-        config: impl Into<ShardConfig>,
-        work: F,
-    ) -> Result<(), RunError>
-    where
-        F: Fn(OwnedShard) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
-    {
-        let config = config.into();
-        let layout = config.fixed_layout();
-        run::run::<OwnedShard, F, Fut>(&self.inner, config, layout, work).await
-    }
-
-    /// Superseded by [`Sharding::run_dense`].
-    #[doc(hidden)]
-    pub async fn run_dense<F, Fut>(
-        &self,
-        config: impl Into<ShardConfig>,
-        work: F,
-    ) -> Result<(), RunError>
-    where
-        F: Fn(DenseShard) -> Fut + Send + Sync + 'static,
-        Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
-    {
-        run::run::<DenseShard, F, Fut>(&self.inner, config.into(), Layout::Dense, work).await
     }
 
     /// Serves a keyspace manually, for work that doesn't fit the one-task-per-shard model. Retries

@@ -19,13 +19,6 @@ pub trait WorkError: From<RunError> + fmt::Display + Send + Sync + 'static {}
 
 impl<E: From<RunError> + fmt::Display + Send + Sync + 'static> WorkError for E {}
 
-pub(crate) fn boxed<T, E: Into<BoxError>>(
-    work: impl Future<Output = Result<T, E>>,
-) -> impl Future<Output = Result<T, BoxError>> {
-    let work = Box::pin(work);
-    async move { work.await.map_err(Into::into) }
-}
-
 /// Boxes the work's error in a way that [`unwrapped`] can undo.
 pub(crate) fn wrapped<T, E: WorkError>(
     work: impl Future<Output = Result<T, E>>,

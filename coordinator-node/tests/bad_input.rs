@@ -90,7 +90,7 @@ async fn a_keyspace_mismatch_reports_both_values() {
         (ShardConfig::new("orders", 32).routing(Routing::Xxh3), ["xxh3-64", "fnv1a-64"]),
     ];
     for (config, expected) in bad {
-        let error = within(60.0, b.run_shards(config, |_| async { Ok(()) })).await;
+        let error = within(60.0, b.sharding(config).run(|_| async { Ok(()) })).await;
         let error = error.expect_err("the config should be rejected");
         let rejected = matches!(error, RunError::Acquire(AcquireError::Rejected { .. }));
         let text = error_chain(&error);

@@ -1,7 +1,6 @@
 //! Checks that the common forms of work closure compile and run.
 
 use std::pin::pin;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,20 +36,6 @@ async fn work_on_shards_owns_what_it_captures() {
     running.await.unwrap().unwrap();
     seen.lock().unwrap().sort_unstable();
     assert_eq!(*seen.lock().unwrap(), [0, 1, 2, 100]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn run_shards_takes_a_closure_that_cannot_be_cloned() {
-    let a = node(&MemoryStore::new(), "a").await;
-    let calls = AtomicU32::new(0);
-    let (sender, mut numbers) = tokio::sync::mpsc::unbounded_channel();
-    let work = move |_| {
-        sender.send(calls.fetch_add(1, Ordering::Relaxed)).unwrap();
-        async { Ok(()) }
-    };
-    tokio::spawn(async move { a.run_shards(ShardConfig::new("orders", 2), work).await });
-    assert_eq!(within(10.0, numbers.recv()).await, Some(0));
-    assert_eq!(within(10.0, numbers.recv()).await, Some(1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,4 +5,5 @@ mod fleet;
 mod imports;
 mod moves;
 mod replacements;
+mod secrets;
 mod warnings;

@@ -149,7 +149,7 @@ async fn a_stuck_shard_is_taken_over_after_its_member_was_evicted() {
             keeping.lock().unwrap().push(shard);
             std::future::pending()
         };
-        runner.run_shards(orders(), work).await
+        runner.sharding(orders()).run(work).await
     });
     within(30.0, until(|| kept.lock().unwrap().len() == 12)).await;
     let watch = Stopwatch::start();
@@ -243,7 +243,7 @@ fn serve_dense(node: &Node, log: &Log, drain: Duration) {
                 Ok(())
             }
         };
-        node.run_dense("mailer", work).await
+        node.sharding("mailer").run_dense(work).await
     });
 }
 
@@ -290,7 +290,7 @@ async fn a_dense_shard_is_reserved_for_a_restarting_member() {
                     Ok(())
                 }
             };
-            node.run_dense(config, work).await
+            node.sharding(config).run_dense(work).await
         })
     };
     let (a, b, c) = (node(&store, "a").await, node(&store, "b").await, node(&store, "c").await);
@@ -322,7 +322,7 @@ async fn immediate_handoff_starts_new_shards_while_old_ones_drain() {
             kept.lock().unwrap().push(shard);
             std::future::pending()
         };
-        node.run_dense(config, work).await
+        node.sharding(config).run_dense(work).await
     };
     let _a = tokio::spawn(run(node(&store, "a").await, kept.clone()));
     within(30.0, until(|| kept.lock().unwrap().len() == 1)).await;

@@ -91,9 +91,10 @@ async fn error_of(
     config: impl Into<ItemConfig>,
     source: impl Into<ItemSource>,
 ) -> String {
-    let run = node.items(config, source).run_with_error(async |item| {
+    let run = node.items(config, source).run(async |item| {
         item.save("text").await?;
-        item.load::<u64>().await.map(drop)
+        item.load::<u64>().await?;
+        Ok(())
     });
     within(60.0, run).await.unwrap_err().to_string()
 }

@@ -47,7 +47,6 @@ mod placement;
 mod planner;
 mod quiet;
 mod recovery;
-mod renamed;
 #[cfg(feature = "schedule")]
 mod reports;
 mod reshard_interval;

@@ -7,9 +7,8 @@ use std::time::Duration;
 use crate::support::{Stopwatch, builder, node, pass, within};
 use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
-use coordinator_node::core::trust::MAX_TTL;
 use coordinator_node::core::{
-    Group, Heartbeat, HeartbeatOutcome, Instance, Join, Joined, MAX_MEMBERS, MemberId,
+    Group, Heartbeat, HeartbeatOutcome, Instance, Join, Joined, MAX_MEMBERS, MAX_TTL, MemberId,
 };
 use coordinator_node::{AcquireError, Backend, MemberSource, Members, Node, StartError};
 

@@ -462,7 +462,7 @@ async fn a_shutdown_does_not_wait_for_a_bus_that_is_gone() {
 async fn sharding_requires_a_membership_store() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
-    let run = a.run_shards(ShardConfig::new("orders", 4), async |_| Ok(()));
+    let run = a.sharding(ShardConfig::new("orders", 4)).run(async |_| Ok(()));
     let error = run.await.unwrap_err();
     let missing = matches!(error, RunError::Acquire(AcquireError::MissingPart { .. }));
     assert!(missing, "{error}");
@@ -471,7 +471,7 @@ async fn sharding_requires_a_membership_store() {
     let b = Node::builder("test").member("b").backend(backend);
     let b = b.start().await.unwrap();
     assert_eq!(b.members().source(), MemberSource::Bus);
-    let run = b.run_shards(ShardConfig::new("orders", 4), async |_| Ok(()));
+    let run = b.sharding(ShardConfig::new("orders", 4)).run(async |_| Ok(()));
     let error = run.await.unwrap_err();
     let part = match error {
         RunError::Acquire(AcquireError::MissingPart { part, .. }) => part,

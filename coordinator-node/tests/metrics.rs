@@ -79,10 +79,11 @@ async fn exercise_all(store: &MemoryStore, mut sample: impl FnMut()) {
 
     let config = || ShardConfig::new("orders", 8);
     let (first, second) = (a.clone(), b.clone());
-    let one = tokio::spawn(async move { first.run_shards(config(), |it| shard(it, true)).await });
+    let one = tokio::spawn(async move { first.sharding(config()).run(|it| shard(it, true)).await });
     pass(20.0).await;
     sample();
-    let two = tokio::spawn(async move { second.run_shards(config(), |it| shard(it, false)).await });
+    let two =
+        tokio::spawn(async move { second.sharding(config()).run(|it| shard(it, false)).await });
     pass(30.0).await;
     sample();
     store.link("a").cut();

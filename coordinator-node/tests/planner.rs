@@ -86,7 +86,7 @@ fn serve(node: &Node, tracker: &ShardOwners, config: ShardConfig) -> JoinHandle<
                 Ok(())
             }
         };
-        node.run_shards(config, work).await.expect("work should exit cleanly");
+        node.sharding(config).run(work).await.expect("work should exit cleanly");
     })
 }
 

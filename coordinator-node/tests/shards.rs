@@ -100,7 +100,7 @@ async fn a_guard_that_outlives_its_work_is_never_acked_and_is_named_at_shutdown(
             keeping.lock().unwrap().push(shard);
             std::future::pending()
         };
-        runner.run_shards(config, work).await
+        runner.sharding(config).run(work).await
     });
     let mut plan = Plan::new(&store, "orders", TWO);
     let token = plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
@@ -166,7 +166,7 @@ async fn a_member_that_was_frozen_past_its_lease_finds_everything_lost_on_waking
                 Ok(())
             }
         };
-        runner.run_shards(orders(), work).await
+        runner.sharding(orders()).run(work).await
     });
     let mut plan = Plan::new(&store, "orders", TWO);
     plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
@@ -205,13 +205,13 @@ async fn a_shard_count_mismatch_reports_both_counts() {
     let mut plan = Plan::new(&store, "orders", TWO);
     plan.store_plan(&[Planned::Free, Planned::Free]).await;
     let work = |_: OwnedShard| async { Ok(()) };
-    let error = a.run_shards(ShardConfig::new("orders", 3), work).await.unwrap_err();
+    let error = a.sharding(ShardConfig::new("orders", 3)).run(work).await.unwrap_err();
     let RunError::Acquire(AcquireError::Rejected { source, .. }) = error else {
         panic!("{error}");
     };
     let text = source.to_string();
     assert!(text.contains("2 shards") && text.contains("3 shards"), "{text}");
-    let dense = a.run_dense("orders", |_| async { Ok(()) }).await.unwrap_err();
+    let dense = a.sharding("orders").run_dense(|_| async { Ok(()) }).await.unwrap_err();
     assert!(matches!(dense, RunError::Acquire(AcquireError::Rejected { .. })));
 }
 
@@ -326,7 +326,7 @@ async fn work_that_fails_or_panics_is_started_again_while_the_shard_is_held() {
                 Ok(())
             }
         };
-        runner.run_shards(orders(), work).await
+        runner.sharding(orders()).run(work).await
     });
     let mut plan = Plan::new(&store, "orders", TWO);
     plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
@@ -383,7 +383,7 @@ async fn on_error_stop_returns_the_failure() {
             shard.draining().await;
             Ok(())
         };
-        runner.run_shards(orders().on_error(OnError::Stop), work).await
+        runner.sharding(orders().on_error(OnError::Stop)).run(work).await
     });
     let mut plan = Plan::new(&store, "orders", TWO);
     plan.store_plan(&[Planned::Owned("a"), Planned::Owned("a")]).await;
@@ -436,7 +436,7 @@ async fn dropping_one_keyspace_drains_it_without_affecting_others() {
     assert!(within(5.0, again.next()).await.is_some());
 }
 
-/// Dropping `run_shards` cancels its work without draining, and hands off the shards.
+/// Dropping `Sharding::run` cancels its work without draining, and hands off the shards.
 #[tokio::test(start_paused = true)]
 async fn dropping_run_cancels_the_work_and_acks_in_the_background() {
     let store = MemoryStore::new();

@@ -27,7 +27,7 @@ fn orders() -> ShardConfig {
 fn wedge(node: &Node, log: &Log, first: usize) -> Arc<Mutex<Vec<OwnedShard>>> {
     let kept: Arc<Mutex<Vec<OwnedShard>>> = Arc::default();
     let (node, log, keeping) = (node.clone(), log.clone(), kept.clone());
-    let begun = AtomicU32::new(0);
+    let begun = Arc::new(AtomicU32::new(0));
     tokio::spawn(async move {
         let me = node.id().clone();
         let work = move |shard: OwnedShard| {
@@ -44,7 +44,7 @@ fn wedge(node: &Node, log: &Log, first: usize) -> Arc<Mutex<Vec<OwnedShard>>> {
                 Ok(())
             }
         };
-        node.run_shards(orders(), work).await
+        node.sharding(orders()).run(work).await
     });
     kept
 }
@@ -83,7 +83,7 @@ async fn a_stuck_member_is_left_out_of_the_next_dense_split() {
             keeping.lock().unwrap().push(part);
             std::future::pending()
         };
-        stuck.run_dense("mailer", work).await
+        stuck.sharding("mailer").run_dense(work).await
     });
     within(30.0, until(|| kept.lock().unwrap().len() == 1)).await;
     let b = node(&store, "b").await;
@@ -98,7 +98,7 @@ async fn a_stuck_member_is_left_out_of_the_next_dense_split() {
                 Ok(())
             }
         };
-        other.run_dense("mailer", work).await
+        other.sharding("mailer").run_dense(work).await
     });
     within(120.0, until(|| log.held_by("b") == [0])).await;
     pass(60.0).await;
@@ -212,7 +212,7 @@ async fn planners_back_off_from_an_unreadable_document() {
     }
 }
 
-/// `run_shards` can be canceled at any point and immediately called again.
+/// `Sharding::run` can be canceled at any point and immediately called again.
 #[tokio::test(start_paused = true)]
 async fn a_dropped_service_can_be_restarted_immediately() {
     let (store, log) = (MemoryStore::new(), Log::default());
@@ -269,7 +269,7 @@ async fn members_of_weight_zero_own_nothing_and_plan_nothing() {
     for name in ["a", "b"] {
         let node = crate::support::builder(&store, name).weight(0).start().await.unwrap();
         drop(serve(&node, &log, orders(), QUICK));
-        drop(node.run_dense("mailer", |_| async { Ok(()) }));
+        drop(node.sharding("mailer").run_dense(|_| async { Ok(()) }));
         idle.push(node);
     }
     pass(120.0).await;

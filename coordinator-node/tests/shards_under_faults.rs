@@ -268,12 +268,12 @@ impl Fleet {
                     return serve_orders_manually(&node, config.clone(), me.clone()).await;
                 }
                 let me = me.clone();
-                node.run_shards(config.clone(), move |shard| order(shard, me.clone())).await
+                node.sharding(config.clone()).run(move |shard| order(shard, me.clone())).await
             });
             let dense = serve(&node, mails, &me, || {
                 let me = me.clone();
                 let config = ShardConfig::from("mails").drain_timeout(DRAIN);
-                node.run_dense(config, move |part| mail(part, me.clone()))
+                node.sharding(config).run_dense(move |part| mail(part, me.clone()))
             });
             tokio::join!(fixed, dense);
             drop(node.shutdown().await);

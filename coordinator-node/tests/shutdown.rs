@@ -44,15 +44,15 @@ async fn a_signaled_node_leaves_without_a_call_to_shutdown() {
     drop(b);
 }
 
-/// Neither `run` nor `run_shards` treats an earlier shutdown as an error.
+/// Neither an election nor a keyspace treats an earlier shutdown as an error.
 #[tokio::test(start_paused = true)]
 async fn work_started_on_a_node_that_shuts_down_ends_cleanly() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
     a.shutdown().await.unwrap();
     a.election("e").run(async |_| Ok(())).await.expect("work should exit cleanly");
-    a.run_shards("orders", |_| async { Ok(()) }).await.expect("work should exit cleanly");
-    a.run_dense("mail", |_| async { Ok(()) }).await.expect("work should exit cleanly");
+    a.sharding("orders").run(|_| async { Ok(()) }).await.expect("work should exit cleanly");
+    a.sharding("mail").run_dense(|_| async { Ok(()) }).await.expect("work should exit cleanly");
 }
 
 /// P16: the backend owns the connections the store uses to detect that the process is alive.

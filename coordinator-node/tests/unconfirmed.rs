@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use crate::support::{pass, within};
 use coordinator_core::async_trait;
-use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{
     Backend, Claim, FencingToken, Holder, Instance, Key, LockBackend, LockCapabilities, LockError,
+    MAX_TTL,
 };
 use coordinator_intercept::{Action, Call, Interceptor, intercept_with};
 use coordinator_memory::MemoryStore;
@@ -331,7 +331,7 @@ async fn a_leader_that_stopped_while_unconfirmed_campaigns_again() {
         let node = store.node().await;
         let terms = Work::default();
         let counted = terms.clone();
-        let run = node.election("e").run_with_error(async move |term| {
+        let run = node.election("e").run_cloned(async move |term| {
             counted.step();
             let view = term.view();
             let mut kept = Some(term);
@@ -342,7 +342,7 @@ async fn a_leader_that_stopped_while_unconfirmed_campaigns_again() {
             });
             let lost = thread.await?;
             if fails {
-                return Err(anyhow::Error::from(lost).context("cannot write"));
+                return Err(anyhow::Error::from(lost).context("cannot write").into());
             }
             Ok(())
         });

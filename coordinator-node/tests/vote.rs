@@ -1,7 +1,7 @@
 //! Tests vote-based elections, with and without a store.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::support::logs::Logs;
@@ -298,131 +298,103 @@ async fn a_candidate_reports_the_fixed_voters_that_are_missing() {
     assert!(error.contains(expected), "{error}");
 }
 
-const SECOND_LEADER: &str = "there may be two leaders";
-
-/// Returns an election that `a` wins without a lease.
-fn leaseless(node: &Node) -> Election {
+/// Returns an election that `a` wins alone.
+fn sole_voter(node: &Node) -> Election {
     node.election(ElectionConfig::new("e").by_vote(Quorum::fixed(["a"])))
 }
 
-/// Starts node `a`, and counts its reads of a lease's holder.
-async fn counting_reads(store: &MemoryStore, action: fn() -> Action) -> (Node, Arc<AtomicUsize>) {
-    let reads = Arc::new(AtomicUsize::new(0));
-    let counter = reads.clone();
+/// Starts node `a`, whose lease requests are handled by `action`.
+async fn with_lease_fault(
+    store: &MemoryStore,
+    action: impl Fn() -> Action + Send + Sync + 'static,
+) -> Node {
     let backend = intercept(store.connect("a"), move |call| match call {
-        Call::Holder(_) => {
-            counter.fetch_add(1, Ordering::Relaxed);
-            action()
-        }
+        Call::Acquire(_) | Call::Renew(_) | Call::Release(_) => action(),
         _ => Action::Forward,
     });
     let node = Node::builder("test").member("a").backend(backend).start().await;
-    (node.expect("node should start"), reads)
+    node.expect("node should start")
 }
 
 /// V13.
 #[tokio::test(start_paused = true)]
-async fn a_leader_without_a_lease_reports_the_holder_of_its_elections_lease() {
+async fn a_voted_leader_and_a_process_that_omits_the_voters_take_turns() {
     for quorum in [Quorum::fixed(["a", "b"]), Quorum::Urgent] {
-        let logs = Logs::capture();
-        let reports = || logs.count(&["ERROR", SECOND_LEADER, "election/e", "holder=b"]);
         let store = MemoryStore::new();
         let [a, b] = [node(&store, "a").await, node(&store, "b").await];
         let config = ElectionConfig::new("e").by_vote(quorum);
         let _voter = b.election(config.clone()).observe();
-        let _unrelated = lead(&b.election("other")).await;
-        let second_leader = lead(&b.election("e")).await;
+        let by_lease = lead(&b.election("e")).await;
 
-        let leadership = within(60.0, a.election(config).campaign()).await.expect("should lead");
-        pass(1.0).await;
-        assert_eq!(reports(), 1);
+        let by_vote = tokio::spawn(a.election(config).campaign());
         pass(60.0).await;
-        assert_eq!(reports(), 3);
+        assert!(!by_vote.is_finished(), "two leaders");
+        by_lease.resign().await.expect("resignation should succeed");
+        let by_vote = within(6.0, by_vote).await.expect("no panic").expect("should lead");
 
-        second_leader.resign().await.expect("resignation should succeed");
+        let by_lease = tokio::spawn(b.election("e").campaign());
         pass(60.0).await;
-        assert_eq!(logs.count(&[SECOND_LEADER]), 3);
-
-        // The holder can also appear during the term.
-        let _second_leader = lead(&b.election("e")).await;
-        pass(30.0).await;
-        assert_eq!(reports(), 4);
-        assert!(leadership.token().is_ok());
-        assert_eq!(failures(&a), "");
+        assert!(!by_lease.is_finished(), "two leaders");
+        by_vote.resign().await.expect("the term should have lasted");
+        drop(within(0.1, by_lease).await.expect("no panic").expect("should lead"));
     }
 }
 
 /// V13.
 #[tokio::test(start_paused = true)]
-async fn a_voter_only_reads_the_lease_while_it_leads() {
-    let store = MemoryStore::new();
-    let (node, reads) = counting_reads(&store, || Action::Forward).await;
-    let leadership = lead(&leaseless(&node)).await;
-    pass(61.0).await;
-    assert_eq!(reads.load(Ordering::Relaxed), 3);
-
-    leadership.resign().await.expect("resignation should succeed");
-    pass(120.0).await;
-    assert_eq!(reads.load(Ordering::Relaxed), 3);
-}
-
-/// V13.
-#[tokio::test(start_paused = true)]
-async fn a_leader_that_holds_the_lease_does_not_read_or_report_it() {
-    for config in [ElectionConfig::new("e").by_vote(Quorum::Live), ElectionConfig::new("e")] {
-        let logs = Logs::capture();
-        let store = MemoryStore::new();
-        let (node, reads) = counting_reads(&store, || Action::Forward).await;
-        let leadership = lead(&node.election(config)).await;
-        pass(120.0).await;
-        assert!(leadership.token().is_ok());
-        assert_eq!(reads.load(Ordering::Relaxed), 0);
-        assert_eq!(logs.count(&[]), 0);
-    }
-}
-
-/// V13.
-#[tokio::test(start_paused = true)]
-async fn a_read_of_the_lease_that_hangs_or_fails_affects_neither_the_term_nor_health() {
-    let actions: [fn() -> Action; 5] = [
-        || Action::Forward,
+async fn a_store_that_hangs_or_fails_affects_neither_the_term_nor_health() {
+    let actions: [fn() -> Action; 4] = [
         || Action::Hang,
         || Action::unavailable("away"),
         || Action::rejected("no privilege"),
         || Action::quarantined(Duration::from_secs(30)),
     ];
-    let mut outcomes = Vec::new();
     for action in actions {
         let logs = Logs::capture();
-        let store = MemoryStore::new();
-        let (node, reads) = counting_reads(&store, action).await;
-        let began = Instant::now();
-        let leadership = lead(&leaseless(&node)).await;
-        let elected_after = began.elapsed();
-        pass(121.0).await;
-        assert_eq!(reads.load(Ordering::Relaxed), 5);
+        let node = with_lease_fault(&MemoryStore::new(), action).await;
+        let leadership = within(6.0, sole_voter(&node).campaign()).await.expect("should lead");
+        pass(120.0).await;
+        assert_eq!(failures(&node), "");
         assert_eq!(logs.count(&[]), 0);
-        let health = format!("{:?}", node.health());
-
-        let began = Instant::now();
-        leadership.resign().await.expect("the term should have lasted");
-        node.shutdown().await.expect("shutdown should succeed");
-        outcomes.push((elected_after, health, began.elapsed()));
+        within(1.0, leadership.resign()).await.expect("the term should have lasted");
     }
-    assert!(outcomes.iter().all(|outcome| *outcome == outcomes[0]), "{outcomes:#?}");
 }
 
-/// V13.
+/// V13: the lease expired during an outage, and a process that omits the voters acquired it.
 #[tokio::test(start_paused = true)]
-async fn a_leader_without_a_store_reports_nothing() {
-    let logs = Logs::capture();
+async fn a_voted_leader_steps_down_once_the_store_names_another_holder() {
     let store = MemoryStore::new();
-    let node = bus_only(&store, "a").await;
-    let leadership = lead(&leaseless(&node)).await;
-    pass(120.0).await;
-    assert!(leadership.token().is_ok());
-    assert_eq!(failures(&node), "");
-    assert_eq!(logs.count(&[]), 0);
+    let is_down = Arc::new(AtomicBool::new(false));
+    let fault = is_down.clone();
+    let a = with_lease_fault(&store, move || {
+        if fault.load(Ordering::Relaxed) { Action::unavailable("away") } else { Action::Forward }
+    })
+    .await;
+    let by_vote = lead(&sole_voter(&a)).await;
+    is_down.store(true, Ordering::Relaxed);
+    let b = node(&store, "b").await;
+    let _by_lease = lead(&b.election("e")).await;
+    assert!(by_vote.token().is_ok());
+
+    is_down.store(false, Ordering::Relaxed);
+    within(1.0, by_vote.lost()).await;
+}
+
+/// V13: the dead leader's lease expires along with its voters' promises.
+#[tokio::test(start_paused = true)]
+async fn a_lease_does_not_delay_a_failover_by_vote() {
+    for phase in 0..20 {
+        let store = MemoryStore::new();
+        let [a, b, c] = VOTERS;
+        let nodes = [node(&store, a).await, node(&store, b).await, node(&store, c).await];
+        let elections = nodes.each_ref().map(fixed);
+        let (at, leadership) = first(&elections.each_ref()).await;
+        pass(10.0 + f64::from(phase) / 10.0).await;
+        store.link(VOTERS[at]).cut();
+        let others = [&elections[(at + 1) % 3], &elections[(at + 2) % 3]];
+        let (_, next) = within(6.0, first(&others)).await;
+        assert!(leadership.token().is_err() && next.token().is_ok());
+    }
 }
 
 /// E13, H17: shutdown is bounded even if the bus is disconnected.

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use anyhow::bail;
 use coordinator_memory::MemoryStore;
 use coordinator_node::{
     BoxError, ItemConfig, Leadership, Node, OnError, RunError, ShardConfig, WorkResult,
@@ -44,36 +43,15 @@ async fn schedules_take_async_move_closures_and_anyhow() {
         pool.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }));
-    tokio::spawn(a.schedule("fails", "* * * * *").run_with_error(fails));
-    let boxed = a.schedule("boxed", "@daily");
-    tokio::spawn(async { boxed.run_with_error(async |_| -> WorkResult { Ok(()) }).await });
+    tokio::spawn(a.schedule("fails", "* * * * *").run_cloned(async |run| Ok(fails(run).await?)));
     within(121.0, until(|| runs.load(Ordering::Relaxed) == 2)).await;
     assert_eq!(a.health().failures[0].error, "disk full");
 }
 
+#[cfg(feature = "schedule")]
 async fn fails<G>(_guard: G) -> anyhow::Result<()> {
     pass(0.1).await;
-    bail!("disk full")
-}
-
-#[tokio::test(start_paused = true)]
-async fn work_may_return_anyhow_errors() {
-    let a = node(&MemoryStore::new(), "a").await;
-    let stops = |name| a.sharding(ShardConfig::new(name, 1).on_error(OnError::Stop));
-    let annotated = async |term: Leadership| -> anyhow::Result<()> { fails(term).await };
-    for outcome in [
-        a.election("e").run_with_error(fails).await,
-        a.election("e").run_with_error(annotated).await,
-        a.lock("l").run_with_error(fails).await,
-        a.lock("l").try_run_with_error(fails).await.map(drop),
-        stops("fixed").run_with_error(fails).await,
-        stops("dense").run_dense_with_error(fails).await,
-    ] {
-        let Err(RunError::Work { source, .. }) = outcome else {
-            panic!("{outcome:?}");
-        };
-        assert_eq!(source.to_string(), "disk full");
-    }
+    anyhow::bail!("disk full")
 }
 
 #[tokio::test(start_paused = true)]
@@ -147,9 +125,7 @@ macro_rules! fail_everywhere {
 
 #[tokio::test(start_paused = true)]
 async fn a_boxed_error_is_the_source() {
-    for error in
-        fail_everywhere!(run_with_error, try_run_with_error, run_dense_with_error, BoxError)
-    {
+    for error in fail_everywhere!(run, try_run, run_dense, BoxError) {
         assert!(std::error::Error::source(&error).unwrap().is::<NotFound>());
     }
 }
@@ -193,6 +169,5 @@ async fn converting_the_error_does_not_copy_large_work() {
     let a = node(&MemoryStore::new(), "a").await;
     let (lock, plain) = (a.lock("l"), async |_| Ok(work().await?));
     let plain = size_of_val(&lock.run(plain));
-    assert!(size_of_val(&lock.run_with_error(|_| work())) <= plain);
     assert!(size_of_val(&lock.run_typed(|_| work())) <= plain);
 }

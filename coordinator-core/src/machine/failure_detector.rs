@@ -89,13 +89,6 @@ impl FailureDetectorConfig {
         message.to_bytes().len()
     }
 
-    /// The old name of [`Self::max_message_bytes`].
-    #[deprecated(note = "renamed to `max_message_bytes`")]
-    #[doc(hidden)]
-    pub fn weigh(&self, profile: &Profile) -> usize {
-        self.max_message_bytes(profile)
-    }
-
     fn message(&self, beat: u64, age: Duration, kind: MessageKind) -> HeartbeatMessage {
         HeartbeatMessage {
             group: self.group.clone(),
@@ -273,13 +266,6 @@ impl FailureDetector {
     pub fn peer_status(&self, id: &MemberId) -> Option<PeerStatus> {
         let suspected = self.peers.is_suspected(id)?;
         Some(if suspected { PeerStatus::Suspect } else { PeerStatus::Live })
-    }
-
-    /// The old name of [`Self::peer_status`].
-    #[deprecated(note = "renamed to `peer_status`")]
-    #[doc(hidden)]
-    pub fn regard(&self, id: &MemberId) -> Option<PeerStatus> {
-        self.peer_status(id)
     }
 
     /// Returns whether all messages have stopped arriving, which suggests a local fault.

@@ -244,10 +244,6 @@ pub struct LeaseMachine {
     actions: Vec<Action>,
 }
 
-#[deprecated(note = "renamed to `LeaseMachine`")]
-#[doc(hidden)]
-pub type Lease = LeaseMachine;
-
 impl LeaseMachine {
     /// Starts a campaign that sends its first acquire on the first tick. `random` provides jitter.
     pub fn new(config: Config, now: Moment, random: StdRng) -> Self {

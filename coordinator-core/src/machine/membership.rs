@@ -14,7 +14,8 @@ use crate::guard::LostCause;
 use crate::names::MemoryId;
 use crate::numbers::Incarnation;
 use crate::time::Moment;
-use crate::trust::{DEFAULT_TTL, LeaseTiming};
+use crate::trust::LeaseTiming;
+use crate::ttl::DEFAULT_TTL;
 
 /// Changes within this interval are coalesced into one heartbeat.
 const COALESCE_INTERVAL: Duration = Duration::from_millis(2);

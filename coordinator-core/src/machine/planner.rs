@@ -185,7 +185,8 @@ use crate::numbers::{Epoch, FencingToken};
 use crate::routing::Routing;
 use crate::strategy::Strategy;
 use crate::time::Moment;
-use crate::trust::{LeaseTiming, MAX_TTL};
+use crate::trust::LeaseTiming;
+use crate::ttl::MAX_TTL;
 use directives::Directives;
 use term::{PlannerTerm, max_retry_delay};
 
@@ -248,7 +249,7 @@ impl PlannerConfig {
             reshard_interval: Duration::from_secs(1),
             grace_period: Duration::ZERO,
             drain_timeout: Duration::from_secs(10),
-            ttl: crate::trust::DEFAULT_TTL,
+            ttl: crate::DEFAULT_TTL,
             items: false,
             stall_limit: None,
             max_document_bytes: MAX_DOCUMENT_BYTES,

@@ -156,19 +156,7 @@ pub use self::protocol::{
 pub use self::wire::{BadMessage, ElectionFingerprint, MESSAGE_VERSION};
 use crate::names::MemberId;
 use crate::numbers::FencingToken;
-use crate::renamed::renamed;
 use crate::time::Moment;
-
-renamed!(self::protocol::VoterStatus as Standing, "renamed to `VoterStatus`");
-#[deprecated(note = "renamed to `ClockReading`")]
-#[doc(hidden)]
-pub type Reading = ClockReading;
-#[deprecated(note = "renamed to `LeaderId`")]
-#[doc(hidden)]
-pub type Reign = LeaderId;
-#[deprecated(note = "renamed to `ElectionFingerprint`")]
-#[doc(hidden)]
-pub type Envelope = ElectionFingerprint;
 
 /// A voter's promise to follow a leader and not cast any votes. It expires at `until` on the steady
 /// clock (V1).
@@ -340,13 +328,6 @@ impl<R: Rng> Vote<R> {
             Role::PreVoting(_) | Role::Campaigning(_) => VoterStatus::Campaigning,
             Role::Leading(state) => VoterStatus::Reigning { term: state.term },
         }
-    }
-
-    /// The old name of [`Self::status`].
-    #[deprecated(note = "renamed to `status`")]
-    #[doc(hidden)]
-    pub fn standing(&self, at: ClockReading) -> VoterStatus {
-        self.status(at)
     }
 
     /// Returns the end of our trust window, if a quorum has confirmed our leadership. Compare it with

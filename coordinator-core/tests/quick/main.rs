@@ -2,6 +2,5 @@
 
 mod handoff;
 mod long_values;
-mod old_names;
 #[cfg(feature = "codec")]
 mod records;

@@ -1,7 +1,8 @@
 use std::time::Duration;
 
 use coordinator_core::BoxError;
-use coordinator_core::trust::{LeaseTiming, MAX_TTL};
+use coordinator_core::MAX_TTL;
+use coordinator_core::trust::LeaseTiming;
 
 use crate::election::vote::{Quorum, VOTE_WINDOW};
 use crate::lease::check_settings;
@@ -50,8 +51,8 @@ pub struct ElectionConfig {
     /// the store. The TTL then sets the election's window, defaults to 2 s, and must be the same on
     /// every member. See [`Quorum::Fixed`] for how to change it. Disabled by default.
     ///
-    /// Every process must use the same mode. Lease-based and vote-based elections are independent,
-    /// so mixing them produces two leaders.
+    /// Use the same mode in every process. If the backend has a store, the winner of a vote also holds
+    /// the lease, so it and a process that doesn't vote exclude each other while the store is up.
     pub by_vote: Option<Quorum>,
     /// How long to wait before campaigning again after losing the lease, to give other members a
     /// chance. If you call `campaign` yourself, this only applies after a stall. Defaults to 1 s.

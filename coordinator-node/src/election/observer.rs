@@ -49,7 +49,8 @@ pub struct Term {
 #[derive(Clone)]
 pub struct Observer {
     terms: watch::Receiver<Option<Term>>,
-    task: Option<Arc<DropGuard>>,
+    /// Stops the watcher when the last clone is dropped.
+    _task: Option<Arc<DropGuard>>,
 }
 
 impl Observer {
@@ -75,7 +76,7 @@ impl Observer {
             };
             Arc::new(context.spawn_until_dropped(watcher.run()))
         });
-        Self { terms, task }
+        Self { terms, _task: task }
     }
 
     /// Returns the latest known term, or `None` if there is no leader or the store hasn't been read
@@ -94,13 +95,6 @@ impl Observer {
     /// Waits until there is a leader. Returns `None` if the node has shut down. Cancel safe.
     pub async fn leader(&mut self) -> Option<Term> {
         self.terms.wait_for(Option::is_some).await.ok()?.clone()
-    }
-}
-
-// Dropping the field would stop the task anyway, but this impl is part of the released API.
-impl Drop for Observer {
-    fn drop(&mut self) {
-        self.task = None;
     }
 }
 

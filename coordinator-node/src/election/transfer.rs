@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
+use coordinator_core::MAX_TTL;
 use coordinator_core::MemberId;
-use coordinator_core::trust::MAX_TTL;
 
 use super::{Election, Observer};
 use crate::election::handover::CANDIDACY_INTERVAL;

@@ -7,6 +7,7 @@
 
 mod live;
 mod locks;
+mod store_lease;
 mod turnout;
 mod voter;
 
@@ -46,7 +47,9 @@ pub enum Quorum {
     /// bus.
     ///
     /// This mode is **safe**: there are never two leaders, regardless of partitions, restarts, or
-    /// lost, delayed or duplicated messages.
+    /// lost, delayed or duplicated messages. If the backend has a store, the winner also holds the
+    /// election's lease, which keeps out processes that omit the voters. It leads even while the store
+    /// is unavailable.
     ///
     /// Fencing tokens come from the voters' wall clocks, so keep those within one window of each
     /// other. Otherwise, a token can be lower than an earlier one after voters restart.
@@ -75,9 +78,9 @@ pub enum Quorum {
     /// The leader only needs votes from a majority of the visible members. Use this when duplicate
     /// work is acceptable but downtime isn't.
     ///
-    /// This mode is **not safe**: during a partition, each side elects its own leader. A new member
-    /// may also elect itself before it discovers the others. Members are counted as for
-    /// [`Quorum::Live`].
+    /// This mode is **not safe**: during a partition, each side elects its own leader, unless both
+    /// can reach a store. A new member may also elect itself before it discovers the others. Members
+    /// are counted as for [`Quorum::Live`].
     ///
     /// In simulations of a 30 s partition (five members, a 500 ms window and a 10 s membership
     /// TTL), there were two leaders for 21 s, starting when each side dropped the other from its

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek as _, Write};
 
 use coordinator_core::__private::{SCHEDULE_PREFIX, excerpt};
 use coordinator_core::NUMBER_LIMIT;
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,7 @@ pub(super) const VERSION: u64 = 1;
 /// Enough for the largest item set, even if every byte of it is escaped.
 const MAX_LINE_BYTES: usize = 8 << 20;
 const TRUNCATED: &str = "the file is truncated; copy or export it again";
+const NOT_UTF_8: &str = "the line is not valid UTF-8; copy or export the file again";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "type", rename = "coordinator_export")]
@@ -64,7 +66,8 @@ pub struct ExportFile {
 }
 
 impl ExportFile {
-    /// Reads a whole export, and checks that it is complete and valid.
+    /// Reads a whole export, and checks that it is complete and valid. It can be UTF-8, or UTF-16 with
+    /// a byte order mark.
     pub fn read(mut input: impl Read) -> Result<Self> {
         let mut copy = temporary_file()?;
         let contents = check_and_copy(&mut input, &mut copy)?;
@@ -193,12 +196,14 @@ fn line_of(value: &impl Serialize) -> io::Result<Vec<u8>> {
 }
 
 /// Validates an export while copying it. The checksum is that of the copy, so it doesn't depend on
-/// the input's spacing or line endings.
+/// the input's encoding, spacing or line endings.
 pub(super) fn check_and_copy(
     input: &mut dyn Read,
     output: &mut (dyn Write + Send),
 ) -> Result<Contents> {
-    let mut lines = Lines { input: BufReader::new(input), line: Vec::new(), number: 0 };
+    // Malformed UTF-8 reaches the parser. Malformed UTF-16 is replaced, and fails the checksum.
+    let mut text = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input);
+    let mut lines = Lines { input: BufReader::new(&mut text), line: Vec::new(), number: 0 };
     let mut writer = Writer::start(output, lines.header()?)?;
     let mut previous: Option<Record> = None;
     let end = loop {
@@ -243,6 +248,9 @@ impl Lines<'_> {
             Err(error) if error.is_eof() && !self.line.ends_with(b"\n") => {
                 return Err(self.error(TRUNCATED));
             }
+            Err(_) if self.line.starts_with(b"{") && str::from_utf8(&self.line).is_err() => {
+                return Err(self.error(NOT_UTF_8));
+            }
             Err(_) => {
                 return Err(
                     self.error("this is not an uncompressed file from `coordinator export`")
@@ -277,6 +285,9 @@ impl Lines<'_> {
         serde_json::from_slice(&self.line).map_err(|error| {
             if !self.line.ends_with(b"\n") {
                 return self.error(TRUNCATED);
+            }
+            if str::from_utf8(&self.line).is_err() {
+                return self.error(NOT_UTF_8);
             }
             // The parser only saw this line, so its line number would be misleading.
             let text = error.to_string();

@@ -67,3 +67,33 @@ fn a_version_1_file_is_accepted_unless_any_of_it_is_missing() {
         assert!(error.to_string().contains("truncated"), "{length}: {error}");
     }
 }
+
+#[test]
+fn a_file_that_was_saved_on_windows_is_accepted() {
+    let text = format!("\u{feff}{}", str::from_utf8(SAMPLE).unwrap().replace('\n', "\r\n"));
+    let files = [
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        text.into_bytes(),
+    ];
+    for file in files {
+        assert_eq!(parse(&file).as_deref(), Some(SAMPLE));
+    }
+}
+
+#[test]
+fn malformed_text_is_rejected() {
+    let error =
+        |mut file: &[u8]| check_and_copy(&mut file, &mut Vec::new()).unwrap_err().to_string();
+    let text = str::from_utf8(SAMPLE).unwrap();
+    for field in [r#""group":""#, r#""keyspace":""#] {
+        let (before, after) = text.split_at(text.find(field).unwrap() + field.len());
+        let latin_1 = [before.as_bytes(), b"\xe9", after.as_bytes()].concat();
+        assert!(error(&latin_1).contains("not valid UTF-8"), "{}", error(&latin_1));
+    }
+    let (before, after) = text.split_once(r#""group":""#).unwrap();
+    let start = format!("\u{feff}{before}\"group\":\"");
+    let lone_surrogate = start.encode_utf16().chain([0xd800]).chain(after.encode_utf16());
+    let file: Vec<_> = lone_surrogate.flat_map(u16::to_le_bytes).collect();
+    assert!(error(&file).contains("damaged or edited"), "{}", error(&file));
+}

@@ -13,6 +13,7 @@ use super::record::{ControlList, Entry, Record};
 use super::report::{Step, Summary, Warning};
 use super::store::{CONCURRENCY, Store, timestamp};
 use super::{Result, checks};
+use crate::runtime::failure_reports;
 use crate::runtime::group_mark::Phase;
 use crate::schedule::relocation::{Relocation, listed_keyspaces};
 
@@ -76,13 +77,15 @@ pub(super) async fn read(
         let lists = store.list_each(batch).await?;
         for (keyspace, list) in batch.iter().zip(lists) {
             for (shard, stored) in list {
-                let position =
-                    stored.position.map(|position| relocation.apply(keyspace.as_str(), position));
+                let position = stored.position.map(|position| match keyspace.as_str() {
+                    failure_reports::KEYSPACE => failure_reports::redacted_page(position.as_str()),
+                    name => relocation.apply(name, position).to_string(),
+                });
                 writer.write(&Record::Checkpoint(Entry {
                     keyspace: keyspace.to_string(),
                     shard: shard.get(),
                     fence: stored.fence.get(),
-                    position: position.map(|position| position.to_string()),
+                    position,
                 }))?;
             }
         }

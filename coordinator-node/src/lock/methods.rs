@@ -61,34 +61,6 @@ macro_rules! impl_lock_methods {
                     self.0.try_run(|held| work($guard(held)))
                 }
 
-                /// Superseded by [`Self::run_typed`], or [`Self::run`] with `?` in the work.
-                #[doc(hidden)]
-                pub fn run_with_error<T, E, F, Fut>(
-                    &self,
-                    work: F,
-                ) -> impl Future<Output = Result<T, RunError>> + use<T, E, F, Fut>
-                where
-                    F: FnOnce($guard) -> Fut,
-                    Fut: Future<Output = Result<T, E>>,
-                    E: Into<BoxError>,
-                {
-                    self.0.run_with_error(|held| work($guard(held)))
-                }
-
-                /// Superseded by [`Self::try_run_typed`], or [`Self::try_run`] with `?` in the work.
-                #[doc(hidden)]
-                pub fn try_run_with_error<T, E, F, Fut>(
-                    &self,
-                    work: F,
-                ) -> impl Future<Output = Result<Option<T>, RunError>> + use<T, E, F, Fut>
-                where
-                    F: FnOnce($guard) -> Fut,
-                    Fut: Future<Output = Result<T, E>>,
-                    E: Into<BoxError>,
-                {
-                    self.0.try_run_with_error(|held| work($guard(held)))
-                }
-
                 /// Like [`Self::run`], but returns the work's own error. See [`Lock::run_typed`].
                 pub fn run_typed<T, E, F, Fut>(
                     &self,

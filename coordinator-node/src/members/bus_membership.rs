@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::LoginRefused;
+use coordinator_core::__private::WireError;
 use coordinator_core::machine::failure_detector::{
     FailureDetector, FailureDetectorAction as Action, FailureDetectorConfig,
     FailureDetectorEvent as Event, HeartbeatMessage,
 };
 use coordinator_core::{
     Backoff, BoxError, Bytes, ClusterBus, FeedEvent, Frame, LostCause, Profile, Snapshot, Topic,
-    WireError, scoped,
+    scoped,
 };
 use tracing::{debug, info, trace, warn};
 

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::{CredentialProvider, Credentials};
-use coordinator_core::trust::{DEFAULT_TTL, LeaseTiming, MAX_TTL, MIN_TTL};
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
-    Backend, Backoff, BoxError, Group, Guarantee, Guarantees, MemberId, Profile,
+    Backend, Backoff, BoxError, DEFAULT_TTL, Group, Guarantee, Guarantees, MAX_TTL, MIN_TTL,
+    MemberId, Profile,
 };
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;

@@ -31,17 +31,6 @@ pub enum PlacementError {
         /// The members that serve the keyspace or may still own its shards.
         members: Vec<MemberId>,
     },
-    /// The keyspace's planner is too old to restart owners after a checkpoint reset.
-    #[error(
-        "cannot reset checkpoints in `{keyspace}` because its planner `{member}` runs an older \
-         version; upgrade or stop that member"
-    )]
-    OlderPlanner {
-        /// The keyspace.
-        keyspace: Keyspace,
-        /// The member that is, or may be about to become, the planner.
-        member: MemberId,
-    },
     /// A conditional reset found a different position, and left it unchanged.
     #[error(
         "did not reset {keyspace}/{work}, because its position has moved: {}",

@@ -20,7 +20,6 @@ use super::error::PlacementError;
 use super::source::forget_after_reset;
 use super::store::{Store, check_work};
 use super::{Placement, Result};
-use crate::runtime::profile_format::obeys_controls;
 
 /// How many checkpoints to reset together. This limits how long an owner waits for its restart.
 const BATCH: usize = 1_024;
@@ -39,10 +38,6 @@ impl Placement {
     /// If the call fails or is dropped, only some checkpoints may have been reset. The affected
     /// owners still restart within a few TTLs. A retry can't return the positions that are already
     /// gone, so [read them](Self::checkpoints) first if you need them.
-    ///
-    /// # Errors
-    /// Returns [`PlacementError::OlderPlanner`] if the planner's version can't restart owners. The
-    /// owners themselves can run any version.
     pub async fn reset_checkpoints(
         &self,
         keyspace: impl Into<Keyspace>,
@@ -162,7 +157,6 @@ async fn attempt(
         return write.await;
     }
 
-    check_planner(store, keyspace, &snapshot).await?;
     let mut restart = Restart { keyspace: keyspace.clone(), fence, slots, is_due: false };
     request_restart(store, &restart, &grants).await?;
     // Restart the owners even after a failure, because some may already be fenced off.
@@ -186,30 +180,6 @@ fn live_grants(document: &Document, snapshot: &Snapshot) -> BTreeMap<ShardId, Ep
             Slot::Free { .. } | Slot::Revoking { .. } => None,
         })
         .collect()
-}
-
-/// Fails if the planner would ignore a restart. Between planners, checks every candidate.
-async fn check_planner(store: &Store, keyspace: &Keyspace, snapshot: &Snapshot) -> Result<()> {
-    let older_members: Vec<_> = snapshot
-        .live()
-        .filter(|member| member.profile.keyspaces.contains(keyspace) && !obeys_controls(member))
-        .collect();
-    if older_members.is_empty() {
-        return Ok(());
-    }
-    let holder = store.holder("planner", keyspace.as_str()).await?;
-    let planner =
-        holder.filter(|holder| snapshot.live().any(|member| member.instance == holder.instance));
-    let candidate = older_members
-        .iter()
-        .find(|member| planner.as_ref().is_none_or(|planner| planner.owner == member.id));
-    match candidate {
-        Some(member) => Err(PlacementError::OlderPlanner {
-            keyspace: keyspace.clone(),
-            member: member.id.clone(),
-        }),
-        None => Ok(()),
-    }
 }
 
 /// Stores a restart, and removes the keyspace's earlier restarts if they have completed.

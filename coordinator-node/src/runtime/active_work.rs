@@ -23,7 +23,7 @@ pub struct FailingShard {
     pub item: Option<String>,
     /// The number of failures since the work last recovered or made progress.
     pub failures: u32,
-    /// The last error, with its causes.
+    /// The last error, with its causes. Secrets in URLs are redacted.
     pub error: String,
 }
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use coordinator_backend_kit::__private::KeyedQueues;
 use coordinator_backend_kit::Mutex;
-use coordinator_core::trust::{LeaseTiming, MAX_TTL};
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
     AssignmentError, AssignmentStore, Backend, Backoff, BoxError, ClaimId, Clock, Group, Guarantee,
-    Guarantees, Holder, Instance, Key, Keyspace, MemberId, Moment, StoredDocument,
+    Guarantees, Holder, Instance, Key, Keyspace, MAX_TTL, MemberId, Moment, StoredDocument,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};

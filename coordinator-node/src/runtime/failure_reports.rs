@@ -11,15 +11,13 @@ use std::time::Duration;
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::{
     CheckpointError, CheckpointStore, Group, Instance, Keyspace, MemberId, Routing, ShardId, Work,
-    without_passwords,
 };
 
-use crate::runtime::fields;
 use crate::runtime::pages::{MAX_PAGE_BYTES, Page, Pages};
+use crate::runtime::{fields, redaction};
 
 pub(crate) const KEYSPACE: &str = "coordinator:failures";
 const BUCKETS: NonZeroU16 = NonZeroU16::new(16).expect("not zero");
-const MAX_ERROR_CHARS: usize = 200;
 
 /// How long a failure stays published once the work has left its member.
 pub(crate) const REMEMBERED_FOR: Duration = Duration::from_mins(10);
@@ -125,7 +123,7 @@ impl FailureReport {
             member: fields.next()?.into(),
             keyspace: fields.next()?.into(),
             at: fields.next()?.parse().ok()?,
-            error: fields.next()?,
+            error: redaction::from_store(&fields.next()?),
             total: fields.next()?.parse().ok()?,
             work: Vec::new(),
         };
@@ -140,23 +138,22 @@ impl FailureReport {
     }
 }
 
-/// Hides the passwords in any URLs and connection strings that `text` quotes.
-pub fn redacted(text: &str) -> String {
-    text.split_inclusive(char::is_whitespace)
-        .map(|piece| {
-            let word = piece.trim_end();
-            if word.contains("://") || word.to_ascii_lowercase().contains("password=") {
-                without_passwords(word) + &piece[word.len()..]
-            } else {
-                piece.to_owned()
-            }
-        })
-        .collect()
+/// Redacts the errors on a page that an older version may have written.
+#[cfg(feature = "export")]
+pub(crate) fn redacted_page(text: &str) -> String {
+    to_lines(text.split('\n').filter_map(FailureReport::from_line)).concat()
 }
 
-/// Prepares an error for a report.
-pub(crate) fn summarize(error: &str) -> String {
-    redacted(error).replace('\0', " ").chars().take(MAX_ERROR_CHARS).collect()
+/// Encodes as many reports as fit on a page.
+fn to_lines(reports: impl Iterator<Item = FailureReport>) -> Vec<String> {
+    let mut bytes = 0;
+    reports
+        .map(|report| report.to_line())
+        .take_while(|line| {
+            bytes += line.len();
+            bytes <= MAX_PAGE_BYTES
+        })
+        .collect()
 }
 
 /// A snapshot of a group's reports.
@@ -215,17 +212,8 @@ impl Update<'_> {
             .partition(|report| self.live_members.contains(&report.instance));
         let departed = self.worth_keeping(departed);
 
-        let mut bytes = 0;
-        let mut lines: Vec<_> = live
-            .iter()
-            .chain(self.reports)
-            .chain(&departed)
-            .map(FailureReport::to_line)
-            .take_while(|line| {
-                bytes += line.len();
-                bytes <= MAX_PAGE_BYTES
-            })
-            .collect();
+        let mut lines =
+            to_lines(live.into_iter().chain(self.reports.iter().cloned()).chain(departed));
         lines.sort();
         lines.concat()
     }

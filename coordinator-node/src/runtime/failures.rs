@@ -13,6 +13,7 @@ use futures_util::FutureExt;
 use tracing::{error, warn};
 
 use crate::errors::{AcquireError, RunError};
+use crate::runtime::redaction::redacted;
 
 /// How long a failure stays listed after a restart, or after one-off work fails.
 const LISTED_FOR: Duration = Duration::from_secs(120);
@@ -29,7 +30,7 @@ pub struct FailedWork {
     /// The kind and name of the work, such as `election/scheduler`, `lock/report` or
     /// `shards/orders`.
     pub name: String,
-    /// The last error with its causes, or the panic message. Truncated to 1 KB.
+    /// The last error with its causes, or the panic message. Redacted, and truncated to 1 KB.
     pub error: String,
 }
 
@@ -97,7 +98,7 @@ impl Failures {
     pub(crate) fn list(&self, name: &str, error: &str, listed: Listed) {
         let expires_at = (listed == Listed::Briefly).then(|| self.clock.now() + LISTED_FOR);
         let name = name.to_owned();
-        let error = excerpt(error).into_owned();
+        let error = excerpt(&redacted(error)).into_owned();
         let mut entries = self.entries.lock();
         entries.retain(|entry| entry.failure.name != name);
         if entries.len() == MAX_LISTED {

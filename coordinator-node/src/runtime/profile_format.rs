@@ -26,7 +26,3 @@ pub(crate) fn advertised(backend: &Backend, holds_leases: bool) -> u16 {
 pub(crate) fn replies_to_probes(member: &Member) -> bool {
     matches!(member.profile.format, PROBES | CONTROLS_AND_PROBES | HOLDING_AND_PROBES..)
 }
-
-pub(crate) fn obeys_controls(member: &Member) -> bool {
-    member.profile.format >= CONTROLS
-}

@@ -66,7 +66,7 @@ pub struct Origin {
     pub versions: Vec<String>,
     /// The crontab's path.
     pub path: String,
-    /// The job's default name, if it has another one.
+    /// The fingerprint of the job's command, unless that is also the job's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// The job's first line.
@@ -79,7 +79,7 @@ pub struct Origin {
     /// The name and version of the job that replaced this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub successor: Option<(String, String)>,
-    /// Whether the successor is known to be an edit of this job, and not just a similar one.
+    /// Only 0.1.7 and earlier read this. They leave it unset if they guessed the successor.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_certain: bool,
     /// Whether the job only runs because the members that had its successor are gone.
@@ -97,6 +97,15 @@ impl Origin {
     /// Returns whether any of these versions of the crontab contains the job.
     pub fn is_in(&self, versions: &BTreeSet<String>) -> bool {
         self.versions.iter().any(|id| versions.contains(id))
+    }
+
+    /// Returns the size in bytes of the largest page of a table with these rows.
+    pub fn largest_page(rows: impl Iterator<Item = (String, Self)>) -> serde_json::Result<usize> {
+        let mut pages = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for (name, row) in rows {
+            pages.entry(bucket_of(&name)).or_default().insert(name, row);
+        }
+        pages.values().try_fold(0, |largest, page| Ok(to_json(page)?.len().max(largest)))
     }
 }
 

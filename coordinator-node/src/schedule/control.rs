@@ -81,7 +81,7 @@ fn forget_origin(rows: &mut BTreeMap<String, Origin>, name: &str, now: Timestamp
 }
 
 /// Marks the retired jobs. A job that a live member has keeps its alerts, whatever its origin says,
-/// because that may rest on a wrong guess (J7).
+/// because that member may have an unrelated crontab (J7).
 async fn mark_retired(
     context: &Context,
     reports: &mut [ScheduleReport],
@@ -249,7 +249,6 @@ impl ScheduleControl {
 
     /// Stops the attempt in progress as its [timeout](crate::Schedule::timeout) would, and returns
     /// its due time, or `None` if there is none. It is recorded as interrupted, and isn't retried.
-    /// Members that run a version before 0.1.3 ignore this.
     pub async fn cancel(&self) -> Result<Option<Timestamp>, ScheduleError> {
         let last = self.report().await?.runs.pop();
         let Some(run) = last.filter(|run| run.outcome == RunOutcome::Running) else {

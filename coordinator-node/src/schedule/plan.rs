@@ -18,10 +18,10 @@ use super::outcome::Outcome;
 use super::poller::View;
 use super::record::{Attempt, Entry, LastAttempt, Record};
 use super::settings::Settings;
+use crate::runtime::redaction;
 
 /// The resolution of due times.
 const SECOND: Duration = Duration::from_secs(1);
-pub(super) const MAX_DETAIL_CHARS: usize = 200;
 /// The largest range of skipped due times that is counted.
 const MAX_COUNTED: usize = 1_000;
 /// How many members may decline a run before it counts as a failure.
@@ -189,8 +189,7 @@ impl<'a> Plan<'a> {
         let Some(entry) = ledger.runs.last_mut() else { return };
         let Some(last_attempt) = &mut self.record.last else { return };
 
-        entry.detail =
-            ending.detail.as_ref().map(|text| text.chars().take(MAX_DETAIL_CHARS).collect());
+        entry.detail = ending.detail.as_deref().map(redaction::for_store);
         entry.outcome = ending.outcome;
         entry.ended = ended;
         entry.output.clone_from(&ending.output);

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::__private::NextChange;
-use coordinator_core::trust::DEFAULT_TTL;
-use coordinator_core::{CheckpointError, CheckpointStore, Clock, ErrorKind, StoreTime};
+use coordinator_core::{
+    CheckpointError, CheckpointStore, Clock, DEFAULT_TTL, ErrorKind, StoreTime,
+};
 use jiff::Timestamp;
 use tokio::sync::Notify;
 use tokio::time::Instant;

@@ -73,7 +73,7 @@ pub(crate) fn record(input: &[u8]) -> Option<()> {
     }
     plan.record.ledger.revision.token = 1;
     let saved = plan.record.encode(definition.settings.keep_runs).unwrap();
-    assert!(Record::decode(&saved).unwrap() == plan.record, "{saved}");
+    assert!(Record::decode(&saved).unwrap() == plan.record.redacted(), "{saved}");
     Some(())
 }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::Requests;
 use super::outcome::Outcome;
+use crate::runtime::redaction;
 
 /// The prefix of a schedule's election and keyspace names.
 pub(super) const PREFIX: &str = coordinator_core::__private::SCHEDULE_PREFIX;
@@ -135,6 +136,10 @@ pub(super) struct Entry {
 
 impl Record {
     pub(super) fn decode(position: &Position) -> serde_json::Result<Self> {
+        Self::decode_verbatim(position).map(Self::redacted)
+    }
+
+    pub(super) fn decode_verbatim(position: &Position) -> serde_json::Result<Self> {
         let mut record: Self = serde_json::from_str(position.as_str())?;
         if record.is_legacy()
             && let Some(last) = &record.last
@@ -142,6 +147,18 @@ impl Record {
             record.ledger = Ledger { doubt: record.ledger.doubt, ..last.to_ledger() };
         }
         Ok(record)
+    }
+
+    /// Hides the secrets that an older version may have stored.
+    pub(super) fn redacted(mut self) -> Self {
+        if let Some(last) = &mut self.last {
+            last.error = last.error.as_deref().map(redaction::from_store);
+        }
+        for run in self.ledger.runs.iter_mut().chain(self.ledger.older_failure.as_deref_mut()) {
+            run.detail = run.detail.as_deref().map(redaction::from_store);
+            run.output = run.output.as_deref().map(redaction::redacted);
+        }
+        self
     }
 
     /// Encodes the record, first dropping the oldest runs that exceed `keep_runs` or don't fit.

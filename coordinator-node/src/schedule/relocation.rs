@@ -25,15 +25,15 @@ pub(crate) enum Relocation {
 }
 
 impl Relocation {
-    /// Returns the position unchanged unless it is a schedule's record.
+    /// Returns the position unchanged unless it is a schedule's record, which is also redacted.
     pub(crate) fn apply(self, keyspace: &str, position: Position) -> Position {
         if !keyspace.starts_with(PREFIX) {
             return position;
         }
-        let Ok(old) = Record::decode(&position) else {
+        let Ok(old) = Record::decode_verbatim(&position) else {
             return position;
         };
-        let mut record = old.clone();
+        let mut record = old.clone().redacted();
         match self {
             Self::Leaving(Some(loss)) if Some(loss) != old.ledger.intact_since => {
                 add_doubt(&mut record, loss);

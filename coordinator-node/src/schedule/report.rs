@@ -104,7 +104,7 @@ pub struct RunEntry {
     pub ended: Option<Timestamp>,
     /// What happened.
     pub outcome: RunOutcome,
-    /// The error or other reason for the outcome, truncated to 200 characters.
+    /// The error or other reason for the outcome, redacted and truncated to 200 characters.
     pub detail: Option<String>,
     /// The end of a failed program's output, if `coordinator` runs it with `--keep-output`.
     #[serde(skip_serializing_if = "Option::is_none")]

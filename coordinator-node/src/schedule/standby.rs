@@ -5,8 +5,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
-use coordinator_core::trust::DEFAULT_TTL;
-use coordinator_core::{BoxError, ErrorKind, Key, LockError, MemberId};
+use coordinator_core::{BoxError, DEFAULT_TTL, ErrorKind, Key, LockError, MemberId};
 use futures_util::future::OptionFuture;
 use rand::RngExt;
 use tokio::sync::SemaphorePermit;

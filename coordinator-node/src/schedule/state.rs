@@ -41,7 +41,7 @@ pub struct LastRun {
     /// When the run finished. `None` means that the run is still in progress, unless the term
     /// identified by `token` has ended. In that case, the run was interrupted.
     pub ended: Option<Timestamp>,
-    /// The first 200 characters of the error message, if it failed.
+    /// The first 200 characters of the redacted error message, if it failed.
     pub error: Option<String>,
 }
 

@@ -26,6 +26,7 @@ use crate::election::WorkResult;
 use crate::lease::LeaseState;
 use crate::runtime::failures::Listed;
 use crate::runtime::portable::sleep;
+use crate::runtime::redaction::redacted;
 
 /// How long an attempt counts as starting.
 const STARTUP_TIME: Duration = Duration::from_secs(1);
@@ -248,7 +249,7 @@ impl<'a> Term<'a> {
 
         let failures = &self.scheduler.node.context.failures;
         let name = self.scheduler.election.name();
-        let Some(detail) = &ending.detail else {
+        let Some(detail) = ending.detail.as_deref().map(redacted) else {
             failures.restarted(&name);
             info!("{label} succeeded in {took:?}");
             return;
@@ -257,7 +258,7 @@ impl<'a> Term<'a> {
         let moves_on =
             self.scheduler.definition.settings.spread || self.fitness != Some(Fitness::Fit);
         let listed = if moves_on { Listed::Briefly } else { Listed::UntilRestart };
-        failures.list(&name, detail, listed);
+        failures.list(&name, &detail, listed);
 
         let retry_note = match &plan.record.ledger.retry {
             Some(_) if ending.declined => "; another member will try, if there is one".to_owned(),

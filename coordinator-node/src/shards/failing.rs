@@ -21,10 +21,10 @@ use crate::runtime::backend_call::{CALL_TIMEOUT, call_within};
 use crate::runtime::context::Context;
 use crate::runtime::failure_reports::{
     FAILING_LEADER, FailureReport, FailureReports, LEADER_REMEMBERED_FOR, REMEMBERED_FOR, Update,
-    summarize,
 };
 use crate::runtime::failures::Listed;
 use crate::runtime::portable::{sleep, timeout};
+use crate::runtime::redaction;
 
 /// How long restarted work must run to count as recovered. This exceeds typical pool and request
 /// timeouts, so work that keeps timing out stays marked as failing.
@@ -231,7 +231,7 @@ impl FailingWork {
         self.changed.notify_one();
         for (name, error) in errors {
             // An invalid name can be too long, or contain NUL.
-            let item = Work::Item(summarize(name));
+            let item = Work::Item(redaction::for_store(name));
             self.record(Some(item), Weak::new(), error, Duration::MAX);
         }
     }
@@ -336,7 +336,7 @@ impl FailingWork {
             since: earlier.as_ref().map_or(now, |failure| failure.since),
             restart_at: now + delay,
             unix_millis: self.context.clock.wall_millis(),
-            error: summarize(error),
+            error: redaction::for_store(error),
             checkpoint: earlier.and_then(|failure| failure.checkpoint),
         };
         state.failures.insert(work, failure);

@@ -5,8 +5,6 @@ mod guard;
 
 use std::sync::Arc;
 
-use coordinator_core::BoxError;
-
 pub use config::ItemConfig;
 pub use guard::{OwnedItem, item_failed, item_finished, item_progress};
 
@@ -17,7 +15,7 @@ use crate::election::WorkResult;
 use crate::errors::RunError;
 use crate::node::Node;
 use crate::node::inner::NodeInner;
-use crate::work_error::{WorkError, boxed, unwrapped, wrapped};
+use crate::work_error::{WorkError, unwrapped, wrapped};
 
 impl Node {
     /// Returns a handle for running a changing set of named items, such as tenants or streams. Each
@@ -67,17 +65,6 @@ impl Items {
     {
         let layout = self.config.fixed_layout();
         run(&self.node, self.config, layout, move |item| work.clone()(item)).await
-    }
-
-    /// Superseded by [`Self::run_typed`], or [`Self::run`] with `?` in the work.
-    #[doc(hidden)]
-    pub async fn run_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
-    where
-        F: FnOnce(OwnedItem) -> Fut + Clone + Send + Sync + 'static,
-        Fut: Future<Output = Result<(), E>> + Send + 'static,
-        E: Into<BoxError> + 'static,
-    {
-        self.run(|item| boxed(work(item))).await
     }
 
     /// Like [`Self::run`], but if the work fails with [`OnError::Stop`](crate::OnError::Stop) set,

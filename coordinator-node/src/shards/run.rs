@@ -18,6 +18,7 @@ use crate::node::inner::NodeInner;
 use crate::runtime::active_work::FailingShard;
 use crate::runtime::failures::Listed;
 use crate::runtime::portable::sleep;
+use crate::runtime::redaction::redacted;
 use crate::runtime::spans;
 use crate::runtime::tasks::catch_panic;
 use crate::shards::failing::RECOVERED_AFTER;
@@ -152,7 +153,7 @@ where
             attempt.drain();
             let keyspace = lease.served.keyspace.as_str();
             let shard = lease.shard;
-            let error = with_causes(&*source);
+            let error = redacted(&with_causes(&*source));
             if lease.state.lease().is_err() {
                 debug!(%keyspace, %shard, %error, "work failed after losing its shard");
                 return;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coordinator_core::{BoxError, Layout};
+use coordinator_core::Layout;
 
 use super::guard::{DenseShard, Guard, OwnedShard};
 use super::run::run;
@@ -10,7 +10,7 @@ use crate::election::WorkResult;
 use crate::errors::RunError;
 use crate::node::inner::NodeInner;
 use crate::shards::keyspace::ShardConfig;
-use crate::work_error::{WorkError, boxed, unwrapped, wrapped};
+use crate::work_error::{WorkError, unwrapped, wrapped};
 
 /// A keyspace that is ready to be served, created by [`Node::sharding`](crate::Node::sharding).
 ///
@@ -100,28 +100,6 @@ impl Sharding {
         Fut: Future<Output = WorkResult> + Send + 'static,
     {
         self.run_clones(Layout::Dense, work).await
-    }
-
-    /// Superseded by [`Self::run_typed`], or [`Self::run`] with `?` in the work.
-    #[doc(hidden)]
-    pub async fn run_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
-    where
-        F: FnOnce(OwnedShard) -> Fut + Clone + Send + Sync + 'static,
-        Fut: Future<Output = Result<(), E>> + Send + 'static,
-        E: Into<BoxError> + 'static,
-    {
-        self.run(|shard| boxed(work(shard))).await
-    }
-
-    /// Superseded by [`Self::run_dense_typed`], or [`Self::run_dense`] with `?` in the work.
-    #[doc(hidden)]
-    pub async fn run_dense_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
-    where
-        F: FnOnce(DenseShard) -> Fut + Clone + Send + Sync + 'static,
-        Fut: Future<Output = Result<(), E>> + Send + 'static,
-        E: Into<BoxError> + 'static,
-    {
-        self.run_dense(|shard| boxed(work(shard))).await
     }
 
     /// Like [`Self::run`], but if the work fails with [`OnError::Stop`](crate::OnError::Stop) set,

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use coordinator_node::__private::{EarlyStop, stop_early};
-use coordinator_node::core::{
-    Claim, ClaimId, FencingToken, Instance, Join, MEMBER_FORMAT, ShardId,
-};
-use coordinator_node::{Key, Node, OwnedShard, PlacementError, Position, SaveError, ShardConfig};
+use coordinator_node::core::{FencingToken, ShardId};
+use coordinator_node::{Node, OwnedShard, PlacementError, Position, SaveError, ShardConfig};
 use tokio::time::timeout;
 
 use super::{Fleet, Starts, assert_rejected, at};
@@ -144,27 +142,6 @@ async fn a_reset_of_several_batches_restarts_each_shard_once() {
     assert_rejected(reset(Position::new("x".repeat(70_000))).await, "70000 bytes");
     assert_eq!(reset(at(7)).await.unwrap().len(), 1_100);
     until(|| (0..1_100).all(|shard| starts.of(shard) == [0, 7])).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_member_is_reported_and_blocks_resets_only_as_the_planner() {
-    let fleet = Fleet::of(&["a"]).await;
-    let (backend, ttl) = (fleet.store.connect("old"), Duration::from_secs(30));
-    let mut join = Join::new("test".into(), "old".into(), Instance::from_random(1), ttl);
-    join.profile.keyspaces.insert("orders".into());
-    (join.profile.format, join.profile.weight) = (MEMBER_FORMAT, 0);
-    backend.members.unwrap().join(&join).await.unwrap();
-    assert_eq!(fleet.placement.ignored_by().await.unwrap(), ["old".into()]);
-    let reset = |to| fleet.placement.reset_checkpoints("orders", Some(0.into()), Some(at(to)));
-    reset(1).await.unwrap();
-    pass(1.0).await;
-
-    let key = Key::scoped(&join.group, "planner", "orders");
-    assert!(fleet.store.expire_lease(&key));
-    let claim = Claim::new(key, join.id, join.instance, ClaimId::new(1), ttl);
-    backend.locks.unwrap().acquire(&claim).await.unwrap();
-    assert!(matches!(reset(2).await, Err(PlacementError::OlderPlanner { .. })));
-    assert_eq!(fleet.positions().await, ["1"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
-use coordinator_core::trust::{DEFAULT_TTL, MAX_TTL};
+use coordinator_core::{DEFAULT_TTL, MAX_TTL};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{
     Node, Operator, Schedule, ScheduleControl, ScheduleReport, ScheduledRun, WorkResult,

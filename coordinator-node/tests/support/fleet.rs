@@ -301,7 +301,7 @@ pub(crate) fn serve(
                 Ok(())
             }
         };
-        node.run_shards(config, work).await
+        node.sharding(config).run(work).await
     })
 }
 

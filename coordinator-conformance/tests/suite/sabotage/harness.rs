@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use coordinator_conformance::{Check, Fixture, Outcome, Skip};
-use coordinator_core::trust::{MAX_TTL, MIN_TTL};
+use coordinator_core::{MAX_TTL, MIN_TTL};
 use tokio::time::Instant;
 
 use crate::support::Stores;

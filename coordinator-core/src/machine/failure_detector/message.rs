@@ -19,7 +19,7 @@ use bytes::Bytes;
 use crate::member::{MAX_METADATA_BYTES, Profile};
 use crate::names::{Group, Keyspace, MAX_NAME_BYTES, MemberId};
 use crate::numbers::Instance;
-use crate::trust::{MAX_TTL, MIN_TTL};
+use crate::ttl::{MAX_TTL, MIN_TTL};
 use crate::wire::{Reader, WireError, Writer};
 
 /// The format version we write, and the newest we fully understand.

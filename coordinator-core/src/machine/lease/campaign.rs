@@ -13,7 +13,8 @@ use crate::errors::ErrorKind;
 use crate::lock::Holder;
 use crate::numbers::FencingToken;
 use crate::time::Moment;
-use crate::trust::{DEFAULT_TTL, LeaseTiming};
+use crate::trust::LeaseTiming;
+use crate::ttl::DEFAULT_TTL;
 
 /// Whether the caller still wants the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -15,7 +15,8 @@ use crate::member::{EndReason, KeyspaceReport, Member, MemberState, Snapshot};
 use crate::names::MemberId;
 use crate::numbers::{Epoch, ShardId};
 use crate::time::Moment;
-use crate::trust::{LeaseTiming, MAX_RETRY_DELAY, MAX_TTL};
+use crate::trust::{LeaseTiming, MAX_RETRY_DELAY};
+use crate::ttl::MAX_TTL;
 
 /// The maximum time a flapping member is denied new shards (S7).
 const MAX_FLAP_PENALTY: Duration = Duration::from_mins(5);

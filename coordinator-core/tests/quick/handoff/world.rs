@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_core::__private::Evidence;
 use coordinator_core::machine::planner::{Planner, PlannerAction, PlannerConfig, PlannerEvent};
 use coordinator_core::machine::shard_runner::{
     ShardRunner, ShardRunnerAction, ShardRunnerConfig, ShardRunnerEvent,
 };
 use coordinator_core::{
-    Document, Epoch, ErrorKind, Evidence, FencingToken, Incarnation, Keyspace, Layout, LostCause,
-    MemberId, MemberLife, MemoryId, Moment, ShardId, Slot, Snapshot, Sticky,
+    Document, Epoch, ErrorKind, FencingToken, Incarnation, Keyspace, Layout, LostCause, MemberId,
+    MemberLife, MemoryId, Moment, ShardId, Slot, Snapshot, Sticky,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -128,7 +128,7 @@ impl Successor<'_> {
                 }
             }
         });
-        let silent = "is not a candidate, is not responding, or runs a version before 0.1.3";
+        let silent = "is not a candidate, or is not responding";
         self.verdict(reply.await.map_err(|_| self.not_ready(silent))?)
     }
 

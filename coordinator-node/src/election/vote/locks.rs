@@ -1,5 +1,6 @@
 //! A lock backend for a single key, based on votes.
 
+use std::future::pending;
 use std::sync::Arc;
 
 use coordinator_backend_kit::Mutex;
@@ -10,8 +11,9 @@ use coordinator_core::{
     LockCapabilities, LockError, MemberId, Release, Renewal, StoreId,
 };
 
-use super::VoteConfig;
+use super::store_lease::StoreLease;
 use super::voter::{Candidacy, ElectionView, Voter};
+use super::{Quorum, VoteConfig};
 use crate::members::Membership;
 use crate::runtime::context::Context;
 use crate::runtime::recovery::VoteFailed;
@@ -28,6 +30,8 @@ pub(crate) struct Votes {
     context: Arc<Context>,
     pub(super) config: VoteConfig,
     voter: Voter,
+    /// Absent without a store, and for [`Quorum::Live`], whose leader depends on its lease.
+    lease: Option<StoreLease>,
     current: Mutex<CurrentClaim>,
 }
 
@@ -59,9 +63,11 @@ impl Votes {
         membership: &Arc<Membership>,
         config: VoteConfig,
     ) -> Result<Self, BoxError> {
+        let store = context.backend.locks.clone().filter(|_| config.quorum != Quorum::Live);
         Ok(Self {
             context: context.clone(),
             voter: Voter::start(context, membership, &config)?,
+            lease: store.map(|store| StoreLease::start(context, store, &config)),
             config,
             current: Mutex::default(),
         })
@@ -164,7 +170,14 @@ impl LockBackend for Votes {
             (VoterStatus::Reigning { .. }, Some((_, token))) => {
                 Ok(Acquisition::HeldBy(self.own_holder(token)))
             }
-            (VoterStatus::Reigning { .. }, None) => self.take_term(claim).await,
+            (VoterStatus::Reigning { term }, None) => {
+                if let Some(lease) = &self.lease
+                    && let Some(holder) = lease.claim(FencingToken::new(*term)).await
+                {
+                    return Ok(Acquisition::HeldBy(holder));
+                }
+                self.take_term(claim).await
+            }
             (VoterStatus::Following | VoterStatus::Campaigning, _) => {
                 let error = VoteFailed::new(view.shortfall.as_deref().unwrap_or(UNDECIDED));
                 self.leader(&view)
@@ -183,7 +196,11 @@ impl LockBackend for Votes {
             return Ok(Renewal::Lost);
         }
         match self.voter.confirm().await {
-            Some(term) if term == token.get() => Ok(Renewal::Renewed),
+            // Only renew the lease after the votes, so that it doesn't outlast their promises.
+            Some(term) if term == token.get() => match &self.lease {
+                Some(lease) if !lease.keep(token) => Ok(Renewal::Lost),
+                _ => Ok(Renewal::Renewed),
+            },
             _ if is_current(self) => {
                 let error = VoteFailed::new(UNCONFIRMED);
                 Err(LockError::indeterminate("renew", &claim.key, error))
@@ -205,6 +222,9 @@ impl LockBackend for Votes {
             }
             current.release(claim.id, token)
         };
+        if let Some(lease) = &self.lease {
+            lease.release(next).await;
+        }
         self.voter.resign(token.get(), next.cloned()).await;
         Ok(if held { Release::Released } else { Release::NotHeld })
     }
@@ -218,6 +238,9 @@ impl LockBackend for Votes {
             matches!(view.status, VoterStatus::Reigning { .. })
                 && self.current_claim(view).is_none()
         };
+        if let Some(lease) = &self.lease {
+            lease.may_be_free().await;
+        }
         let mut view = self.voter.view();
         view.wait_for(won)
             .await
@@ -233,6 +256,14 @@ impl LockBackend for Votes {
             .await
             .map(drop)
             .map_err(|_| LockError::unavailable("watch", key, "the node has stopped"))
+    }
+
+    async fn alarm(&self, _: &Claim, _: FencingToken) -> Result<(), LockError> {
+        match &self.lease {
+            Some(lease) => lease.taken().await,
+            None => pending().await,
+        }
+        Ok(())
     }
 
     fn capabilities(&self) -> LockCapabilities {

@@ -1,7 +1,7 @@
 //! Decides when the node has started, or has failed to start.
 
+use coordinator_core::MAX_TTL;
 use coordinator_core::MembershipError;
-use coordinator_core::trust::MAX_TTL;
 use tracing::warn;
 
 use super::Driver;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::__private::{ControlRecord, Directives};
-use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{AssignmentStore, Epoch, ErrorKind, Keyspace, Moment};
+use coordinator_core::{AssignmentStore, Epoch, ErrorKind, Keyspace, MAX_TTL, Moment};
 use tracing::{debug, warn};
 
 use crate::runtime::context::Context;

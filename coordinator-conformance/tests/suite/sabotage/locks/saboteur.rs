@@ -7,10 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coordinator_conformance::{Fixture, Skip};
-use coordinator_core::trust::{MAX_TTL, MIN_TTL};
 use coordinator_core::{
-    Acquisition, Claim, ClaimId, FencingToken, Holder, Key, LockBackend, LockError, MemberId,
-    MemoryId, Renewal,
+    Acquisition, Claim, ClaimId, FencingToken, Holder, Key, LockBackend, LockError, MAX_TTL,
+    MIN_TTL, MemberId, MemoryId, Renewal,
 };
 use tokio::time::{Instant, sleep};
 

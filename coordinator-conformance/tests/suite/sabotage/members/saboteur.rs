@@ -8,10 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordinator_conformance::Fixture;
-use coordinator_core::trust::{MAX_TTL, MIN_TTL};
 use coordinator_core::{
-    Group, Incarnation, Instance, Join, Joined, Member, MemberId, MemberState, MembershipStore,
-    MemoryId, Profile, Report, Snapshot, Version, Versions,
+    Group, Incarnation, Instance, Join, Joined, MAX_TTL, MIN_TTL, Member, MemberId, MemberState,
+    MembershipStore, MemoryId, Profile, Report, Snapshot, Version, Versions,
 };
 
 use super::Flaw;

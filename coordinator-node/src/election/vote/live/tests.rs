@@ -28,7 +28,7 @@ impl Candidate {
             .check(&node.inner.context, node.inner.context.lease_ttl_limit())
             .expect("config should be valid");
         let config =
-            VoteConfig { key: key.clone(), name: "e".into(), quorum: Quorum::fixed(["a"]), timing };
+            VoteConfig { key: key.clone(), name: "e".into(), quorum: Quorum::Live, timing };
         let (context, membership) = (&node.inner.context, &node.inner.membership);
         let votes = node.inner.voters.votes(context, membership, config);
         let votes = votes.expect("voter should start");

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use coordinator_core::trust::{MAX_TTL, MIN_TTL};
 use coordinator_core::{
-    Eviction, Group, Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, Leave, MemberId,
-    MemberState, MembershipError, MembershipStore, MemoryId, Snapshot, StoreId, Versions,
-    async_trait,
+    Eviction, Group, Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, Leave, MAX_TTL,
+    MIN_TTL, MemberId, MemberState, MembershipError, MembershipStore, MemoryId, Snapshot, StoreId,
+    Versions, async_trait,
 };
 
 use super::{Flaw, Saboteur, ShutdownDetector};

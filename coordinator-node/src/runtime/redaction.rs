@@ -1,0 +1,272 @@
+//! Hides secrets in the errors and output of users' work, before they are stored or shown.
+
+use coordinator_core::without_passwords;
+
+/// How much of an error is stored.
+const MAX_ERROR_CHARS: usize = 200;
+const HIDDEN: &str = "***";
+/// How the names of secrets end, as in `PGPASSWORD`, `MYSQL_PWD` and `--api-key`. A bare `token`
+/// is usually a fencing token.
+const SECRET_NAMES: &str = "password passwd pwd _pass -pass passphrase secret _token -token \
+    accesstoken authtoken apikey api_key api-key accesskey access_key access-key secretkey \
+    secret_key secret-key private_key authorization";
+/// Programs that take a password in a flag whose name doesn't say so.
+const PASSWORD_FLAGS: [(&str, &str); 7] = [
+    ("mysql", "-p"),
+    ("mariadb", "-p"),
+    ("mongo", "-p"),
+    ("sshpass", "-p"),
+    ("redis-cli", "-a"),
+    ("curl", "-u"),
+    ("curl", "--user"),
+];
+const QUOTES: [char; 3] = ['\'', '"', '\\'];
+
+/// Hides the secrets in any URLs, settings and command lines that `text` quotes, and the values in
+/// URLs' queries. Call this before truncating, because a partial URL may not be recognized.
+pub fn redacted(text: &str) -> String {
+    without_secret_settings(text)
+        .split_inclusive(char::is_whitespace)
+        .map(|piece| {
+            let word = piece.trim_end();
+            // The login goes first, because a password can contain `?` and `=`.
+            without_query_values(&without_login(word)) + &piece[word.len()..]
+        })
+        .collect()
+}
+
+/// Returns the form in which an error is stored.
+pub(crate) fn for_store(error: &str) -> String {
+    redacted(error).replace('\0', " ").chars().take(MAX_ERROR_CHARS).collect()
+}
+
+/// Redacts an error that was read from the store. Versions before 0.2.0 stored some errors as they
+/// were, and may have truncated one before the `@` that identifies a password.
+pub(crate) fn from_store(error: &str) -> String {
+    let last_word = error.rsplit(char::is_whitespace).next().unwrap_or_default();
+    let cut_login = last_word
+        .split_once("://")
+        .map(|(_, rest)| rest)
+        .filter(|rest| !rest.contains('/') || (rest.contains(':') && !rest.contains('@')))
+        .filter(|_| error.chars().count() == MAX_ERROR_CHARS);
+    match cut_login {
+        Some(rest) => redacted(&error[..error.len() - rest.len()]) + "…",
+        None => redacted(error),
+    }
+}
+
+fn without_secret_settings(text: &str) -> String {
+    let lower = text.to_ascii_lowercase();
+    let flags: Vec<_> = PASSWORD_FLAGS.iter().filter(|(name, _)| lower.contains(name)).collect();
+    let (mut shown, mut copied) = (String::new(), 0);
+    for (index, _) in text.char_indices() {
+        if index < copied {
+            continue;
+        }
+        let (before, after) = text.split_at(index);
+        let follows_flag = flags.iter().any(|(_, flag)| {
+            before.strip_suffix(flag).is_some_and(|rest| rest.ends_with([' ', '\'', '"']))
+        });
+        let value = if !follows_flag {
+            named_secret(&lower[..index], after)
+        } else if after.starts_with([' ', '\'', '"']) {
+            next_argument(after)
+        } else {
+            Some(after).filter(|value| !value.starts_with('-'))
+        };
+        if let Some(value) = value
+            && let length @ 1.. = value_length(value)
+        {
+            let start = text.len() - value.len();
+            // A quoted argument, as in `'--password=a b'`, ends at its own quote.
+            let word = text[..start].rsplit(char::is_whitespace).next().unwrap_or_default();
+            let quote = ['\'', '"'].into_iter().find(|it| word.matches(*it).count() == 1);
+            let length = match quote.filter(|_| !value.starts_with(HIDDEN)) {
+                Some(quote) => {
+                    let end = value.find([quote, '\n']).unwrap_or(value.len());
+                    let rest = value[end..].split(char::is_whitespace).next().unwrap_or_default();
+                    length.max(end + rest.len())
+                }
+                None => length,
+            };
+            shown.push_str(&text[copied..start]);
+            shown.push_str(HIDDEN);
+            copied = start + length;
+        }
+    }
+    shown + &text[copied..]
+}
+
+/// If `before` ends with the name of a secret, returns `after` from the start of its value.
+fn named_secret<'a>(before: &str, after: &'a str) -> Option<&'a str> {
+    // This is called at every character, so first look for the end of a name.
+    after.starts_with(['=', ':', ' ', '\'', '"', '\\']).then_some(())?;
+    let name = SECRET_NAMES.split(' ').find(|name| before.ends_with(name))?;
+    let word = before.rsplit(char::is_whitespace).next()?;
+    if let Some(value) = after.trim_start_matches(' ').strip_prefix('=') {
+        // `without_query_values` keeps the rest of a URL readable, but a password may contain `&`.
+        let is_in_query = word.split_once('?').is_some_and(|(path, _)| path.contains('/'));
+        return (!is_in_query || name == "password").then(|| value.trim_start_matches(' '));
+    }
+    if let Some(value) = after.trim_start_matches(QUOTES).strip_prefix(':') {
+        let value = value.trim_start_matches(' ');
+        if value.strip_prefix('b').unwrap_or(value).starts_with(QUOTES) {
+            return Some(value);
+        } else if name == "authorization" {
+            let scheme =
+                value.split_once(' ').filter(|(it, _)| it.chars().all(char::is_alphabetic));
+            return Some(scheme.map_or(value, |(_, credentials)| credentials));
+        }
+        // Unless this is a header, it is probably a sentence like `cannot read password: not found`.
+        return word.contains('-').then_some(value);
+    }
+    let is_flag = name.starts_with('-') || before[..before.len() - name.len()].ends_with('-');
+    next_argument(after).filter(|_| is_flag)
+}
+
+/// Returns `text` from the start of a flag's value, in a command line or a list of arguments.
+fn next_argument(text: &str) -> Option<&str> {
+    let value = ["', ", "\", ", "',", "\",", " "].iter().find_map(|gap| text.strip_prefix(gap))?;
+    Some(value).filter(|value| !value.trim_start_matches(QUOTES).starts_with('-'))
+}
+
+/// Returns the length of the value that starts `text`. It ends at whitespace outside quotes.
+fn value_length(text: &str) -> usize {
+    // Quotes are escaped if the whole string is itself quoted. ODBC uses braces.
+    let quotes =
+        [("'", "'"), ("b'", "'"), ("\"", "\""), ("\\'", "\\'"), ("\\\"", "\\\""), ("{", "}")];
+    let quoted =
+        quotes.iter().find(|(open, _)| text.starts_with(open)).map_or(0, |(open, close)| {
+            text.match_indices(close)
+                .map(|(index, _)| index)
+                .find(|&index| index >= open.len() && !text[..index].ends_with('\\'))
+                .or_else(|| text.find('\n'))
+                .unwrap_or(text.len())
+        });
+    text[quoted..].find(char::is_whitespace).map_or(text.len(), |end| quoted + end)
+}
+
+fn without_login(word: &str) -> String {
+    let Some((before, _)) = word.split_once("://") else {
+        // Go's MySQL driver takes `user:password@tcp(host)/database`.
+        let login =
+            word.split_once("@tcp(").and_then(|(it, host)| Some((it.split_once(':')?, host)));
+        return match login {
+            Some(((user, _), host)) => format!("{user}:{HIDDEN}@tcp({host}"),
+            None => word.to_owned(),
+        };
+    };
+    let is_scheme = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
+    let (prefix, url) = word.split_at(before.trim_end_matches(is_scheme).len());
+    prefix.to_owned() + &without_passwords(url)
+}
+
+/// This doesn't require a scheme, because HTTP clients often quote only the path and the query.
+fn without_query_values(word: &str) -> String {
+    let starts_query = |&(index, _): &(usize, &str)| {
+        let path = &word[..index];
+        // `without_login` hides the `?` if a value contains `@`.
+        path.contains('/') || path.ends_with(char::is_alphanumeric)
+    };
+    let Some((start, _)) = word.match_indices(['?', '#', '&']).find(starts_query) else {
+        return word.to_owned();
+    };
+    let (path, rest) = word.split_at(start);
+    let query = rest.trim_end_matches(|letter| "'\"`)]}>,.:;".contains(letter));
+    let parameters: Vec<_> = query
+        .split('&')
+        .map(|parameter| match parameter.split_once('=') {
+            Some((name, value)) if !value.is_empty() => format!("{name}={HIDDEN}"),
+            _ => parameter.to_owned(),
+        })
+        .collect();
+    format!("{path}{}{}", parameters.join("&"), &rest[query.len()..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECRETS: [(&str, &str); 36] = [
+        ("['psql', 'postgres://app:ZZZ@db']' failed", "['psql', 'postgres://app:***@db']' failed"),
+        ("--dbname=postgres://app:ZZZ@db/x", "--dbname=postgres://app:***@db/x"),
+        ("postgres://app:Z?Z=Z@db down", "postgres://app:***@db down"),
+        ("postgres://app:Z/ZZ@db down", "postgres://app:***@db down"),
+        ("clone https://ZZZ@git/x.git", "clone https://***@git/x.git"),
+        ("GET https://h/v1?api_key=ZZZ&n=Z&on", "GET https://h/v1?api_key=***&n=***&on"),
+        ("url (https://h?sig=ZZ==): 500", "url (https://h?sig=***): 500"),
+        ("with url: /v1?key=ZZZ (Caused by", "with url: /v1?key=*** (Caused by"),
+        ("'https://u:ZZZ@h/?key=ZZZ',", "'https://u:***@h/?key=***',"),
+        ("https://h/cb#access_token=ZZZ", "https://h/cb#access_token=***"),
+        ("https://h/?next=redis://:ZZZ@r", "https://h/?next=***"),
+        ("https://ZZZ@h/x?to=a@b&key=ZZZ", "https://***@b&key=***"),
+        ("host=db password=ZZZ user=app", "host=db password=*** user=app"),
+        ("password = 'Z Z\\' Z' user=app", "password = *** user=app"),
+        (r"'password=\'Z Z\'' failed", "'password=*** failed"),
+        ("password='Z Z\nnext", "password=***\nnext"),
+        ("PGPASSWORD=ZZZ psql", "PGPASSWORD=*** psql"),
+        ("['x', '--password', 'Z Z', 'db']", "['x', '--password', *** 'db']"),
+        ("x --api-key ZZZ --auth-token ZZZ y", "x --api-key *** --auth-token *** y"),
+        (
+            "GITHUB_TOKEN=ZZZ AWS_SECRET_ACCESS_KEY=ZZZ",
+            "GITHUB_TOKEN=*** AWS_SECRET_ACCESS_KEY=***",
+        ),
+        ("{'password': 'Z Z', 'user': 'a'}", "{'password': *** 'user': 'a'}"),
+        ("{ apiKey: 'ZZZ' }", "{ apiKey: *** }"),
+        ("curl -H Authorization: Bearer ZZZ x", "curl -H Authorization: Bearer *** x"),
+        ("{\"Authorization\":\"Bearer ZZZ\"}", "{\"Authorization\":***"),
+        ("['mysqldump', '-P3306', '-pZZZ', 'db']", "['mysqldump', '-P3306', '-p*** 'db']"),
+        ("redis-cli -a ZZZ ping", "redis-cli -a *** ping"),
+        ("['curl', '-u', 'a:ZZZ', 'x']", "['curl', '-u', *** 'x']"),
+        ("['-H', 'X-Api-Key: ZZZ', 'x']", "['-H', 'X-Api-Key: *** 'x']"),
+        ("['--password=Z Z', 'x']", "['--password=*** 'x']"),
+        ("['x','--password','ZZZ']", "['x','--password',***"),
+        ("https://h/x?q=a b&key=ZZZ", "https://h/x?q=*** b&key=***"),
+        ("Authorization:ApiKey ZZZ x", "Authorization:ApiKey *** x"),
+        ("{'password': b'Z Z'} x", "{'password': *** x"),
+        ("DB_PASS=ZZZ accessToken: 'ZZZ'", "DB_PASS=*** accessToken: ***"),
+        ("Server=db;Pwd={Z Z};Uid=app", "Server=db;Pwd=***"),
+        ("é→redis://:Zé@h\tand\nredis://:ZZ@h", "é→redis://:***@h\tand\nredis://:***@h"),
+    ];
+
+    #[test]
+    fn passwords_and_query_values_are_hidden() {
+        for (text, shown) in SECRETS {
+            assert_eq!(redacted(text), shown);
+            assert_eq!(redacted(shown), shown);
+        }
+        assert_eq!(redacted("app:ZZZ@tcp(db:3306)/app"), "app:***@tcp(db:3306)/app");
+    }
+
+    #[test]
+    fn other_text_is_unchanged() {
+        for text in [
+            "cannot reach https://api.example.com:8443/v1/orders#top, or redis://[::1]:6379",
+            "password authentication failed for user \"app\"",
+            "expected a=1, but got a = 2; is it set? mail ops@example.com",
+            "add `?spill=always` to the URL",
+            "password=",
+            "cannot read the password: not found; token=17 is stale",
+            "psql -p 5432 --no-password -U app",
+            "curl --user-agent x",
+            "",
+        ] {
+            assert_eq!(redacted(text), text);
+            assert_eq!(from_store(text), text);
+        }
+    }
+
+    #[test]
+    fn truncation_never_reveals_a_secret() {
+        for (text, _) in SECRETS {
+            for padding in 100..MAX_ERROR_CHARS {
+                let error = format!("{} {text}", "x".repeat(padding));
+                let stored = for_store(&error);
+                assert!(stored.chars().count() <= MAX_ERROR_CHARS);
+                assert!(!stored.contains('Z'), "{stored}");
+                let old: String = error.chars().take(MAX_ERROR_CHARS).collect();
+                assert!(!from_store(&old).contains('Z'), "{old}");
+            }
+        }
+    }
+}
