@@ -24,8 +24,6 @@ mod job;
 mod lineage;
 mod options;
 #[cfg(unix)]
-mod pairing;
-#[cfg(unix)]
 mod retention;
 #[cfg(unix)]
 mod rollout;
@@ -53,7 +51,7 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
 
     options.defaults.check()?;
     // Report an invalid --time-zone once instead of on every line.
-    coordinator_node::Calendar::new("@daily", &options.defaults.time_zone)?;
+    coordinator_node::Calendar::new("@daily", options.defaults.zone())?;
     let (jobs, text) = crontab::load(options, crate::log::print_line)?;
     if let Some(reason) = untracked_reason() {
         crate::log::print_line(&format!(
@@ -65,6 +63,7 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
         check::print(&jobs)?;
         return Ok(ExitCode::SUCCESS);
     }
+    target.require_group()?;
     let is_blank = runner::is_blank(&jobs, &text);
     let changes = changes::Changes::new(options.watch.then_some(&options.file), text);
     let work = async |supervisor: &Supervisor| {

@@ -104,7 +104,7 @@ pub(crate) struct Doctor {
 impl Doctor {
     pub(crate) async fn run(self, target: &Target) -> anyhow::Result<ExitCode> {
         let url = target.url()?;
-        let group = Group::from(target.group.as_str());
+        let group = Group::from(target.group()?);
         group.check().context("invalid --group")?;
 
         let mut report = Report::new(&without_passwords(&url));

@@ -8,6 +8,7 @@ use clap::{Arg, Command};
 
 const TEMPLATE: &str = "{about-with-newline}\n{usage-heading} {usage}{after-help}";
 const SEE_MORE: &str = "This is a summary. Use --help for all options and details.";
+const CRON_GROUP: &str = "The group that runs this crontab; required, except with --check";
 
 /// Applies the layout to the top level, `exec` and `cron`.
 pub(crate) fn arrange(program: Command) -> Command {
@@ -17,9 +18,13 @@ pub(crate) fn arrange(program: Command) -> Command {
         .filter(|option| option.is_global_set())
         .map(|option| option.clone().long_help(None))
         .collect();
+    let mut cron_globals = globals.clone();
+    for option in cron_globals.iter_mut().filter(|option| option.get_id() == "group") {
+        *option = option.clone().help(CRON_GROUP);
+    }
     examples_first(program, &[])
         .mut_subcommand("exec", |exec| examples_first(exec, &globals))
-        .mut_subcommand("cron", |cron| examples_first(cron, &globals))
+        .mut_subcommand("cron", |cron| examples_first(cron, &cron_globals))
 }
 
 /// Shows `after_help` above the commands and options, and the rest of `after_long_help` below them.

@@ -86,8 +86,6 @@ See `coordinator watch --help` for the symbols.")]
     Status(Output),
     /// List elections and their current leaders
     ///
-    /// Elections decided by vote alone have no lease in the store and aren't listed.
-    ///
     /// On Kubernetes, `unconfirmed` means that the lease looks stale. Either the leader has died or
     /// its clock is wrong. `coordinator watch` finds out within one TTL.
     #[command(after_help = "Examples:
@@ -268,12 +266,10 @@ impl Command {
         let outcome = if let Self::Schedule(schedule::Command::Next(command)) = &self {
             command.run()
         } else {
+            let group = target.group()?;
             let backend = target.connect_as(self.access(), self.writes()).await?;
-            let operator = Node::builder(target.group.as_str())
-                .member("operator")
-                .backend(backend)
-                .operator()
-                .await?;
+            let operator =
+                Node::builder(group).member("operator").backend(backend).operator().await?;
             state::warn_if_marked(&operator).await;
             self.run_as(&operator).await
         };

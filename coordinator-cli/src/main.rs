@@ -15,6 +15,7 @@ mod inspect;
 mod killed;
 mod log;
 mod migrate;
+mod missing_url;
 mod promise;
 mod shell;
 mod store;
@@ -31,10 +32,11 @@ use crate::failure::Failure;
 use crate::target::Target;
 
 const EXAMPLES: &str = "Examples:
+  export COORDINATOR_URL=postgres://app@db/app COORDINATOR_GROUP=billing
   coordinator exec --elect scheduler -- ./scheduler.py
   coordinator exec --lock deploy -- make deploy
   coordinator cron ./crontab
-  coordinator status --backend postgres://app@db/app";
+  coordinator status";
 
 const DETAILS: &str = "Exit codes:
   0   Success, including an empty list

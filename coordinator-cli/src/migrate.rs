@@ -7,6 +7,7 @@ use std::io::{ErrorKind, Write as _, stdout};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow, ensure};
+use coordinator_node::postgres::__private::allow_shared_schema;
 use coordinator_node::postgres::{
     ConnectError, PostgresBackend, PostgresConfig, Probe, migration_sql, role_sql,
 };
@@ -37,7 +38,7 @@ pub(crate) struct Migrate {
     /// With --print: include the GRANT statements that this role needs
     #[arg(long, requires = "print", value_parser = role_name)]
     role: Option<String>,
-    // The raw `--backend` value, needed because `--print` doesn't fall back to the default store.
+    // The raw `--backend` value, because `--print` doesn't require one.
     #[arg(from_global)]
     backend: Option<String>,
 }
@@ -93,7 +94,7 @@ async fn apply(target: &Target) -> anyhow::Result<String> {
 
 async fn apply_to_postgres(url: &str) -> Result<String, ConnectError> {
     // Ignore `migrate=false`, which is meant for the application.
-    let config = cleanup::postgres_config(url)?.migrate(true);
+    let config = allow_shared_schema(cleanup::postgres_config(url)?.migrate(true));
     let found = Probe::connect(config.clone()).await?.schema_version().await?;
     PostgresBackend::connect(config.clone()).await?;
     let schema = config.schema;

@@ -60,11 +60,18 @@ fn with_rare_options(command: clap::Command) -> clap::Command {
 pub(crate) fn parse<P: clap::Parser>() -> P {
     P::try_parse().unwrap_or_else(|mut error| {
         use ContextKind::{InvalidArg, InvalidSubcommand, InvalidValue, Suggested};
-        use clap::error::ErrorKind::{DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand};
+        use clap::error::ErrorKind::{
+            DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand, MissingSubcommand,
+        };
         if matches!(error.kind(), DisplayHelp | DisplayHelpOnMissingArgumentOrSubcommand) {
             // Parse again, so that only requests for help pay for its layout.
             let arranged = crate::help::arrange(P::command()).try_get_matches();
             arranged.err().unwrap_or(error).exit();
+        }
+        if error.kind() == MissingSubcommand {
+            // A variable such as COORDINATOR_URL counts as an argument, which suppresses the help.
+            let bare = P::command().mut_args(|option| option.env(None));
+            crate::help::arrange(bare).try_get_matches().err().unwrap_or(error).exit();
         }
 
         for kind in [InvalidArg, InvalidSubcommand, InvalidValue] {

@@ -1,14 +1,13 @@
 //! `coordinator store` and `coordinator restored`: the settings and quarantine of a whole store.
 
 mod help;
-mod versions;
 
 use std::io::{ErrorKind, Write as _, stdout};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use coordinator_core::{Backend, Group, LockBackend, QuarantineCause, StoreChange, StoreStatus};
 use serde_json::json;
 
@@ -16,9 +15,6 @@ use crate::log::print_line;
 use crate::store_status::{self, Quarantine, explain};
 use crate::target::{Access, Target, Writes};
 use crate::{promise, values};
-
-/// The number of older members that a message names.
-const MAX_LISTED_MEMBERS: usize = 5;
 
 /// Show the store's quarantine and settings, or change the settings
 ///
@@ -44,9 +40,6 @@ enum Change {
         /// The new limit in whole seconds, such as 100s or 5m
         #[arg(value_parser = max_ttl)]
         duration: Duration,
-        /// Raise the limit even if a member runs an older release, which then stops working
-        #[arg(long)]
-        force: bool,
     },
     /// Promise that the store never loses an acknowledged write, or withdraw the promise
     ///
@@ -86,9 +79,7 @@ impl Store {
         let store = Connection::open(target, Access::Administer, writes).await?;
         let text = match self.change {
             None => describe(&store.status().await?),
-            Some(Change::MaxTtl { duration, force }) => {
-                store.raise_max_ttl(duration, force).await?
-            }
+            Some(Change::MaxTtl { duration }) => store.raise_max_ttl(duration).await?,
             Some(Change::Lossless { setting }) => store.set_lossless(setting).await?,
         };
         store.print(&text, self.json).await
@@ -114,18 +105,18 @@ impl Restored {
 }
 
 struct Connection {
-    backend: Backend,
+    _backend: Backend,
     locks: Arc<dyn LockBackend>,
-    group: Group,
 }
 
 impl Connection {
     async fn open(target: &Target, access: Access, writes: Writes) -> Result<Self> {
-        let group = Group::from(target.group.as_str());
-        group.check().context("invalid --group")?;
+        if let Some(group) = target.named_group() {
+            Group::from(group).check().context("invalid --group")?;
+        }
         let backend = target.connect_as(access, writes).await?;
         let locks = backend.locks.clone().context("the store does not support leases")?;
-        Ok(Self { backend, locks, group })
+        Ok(Self { _backend: backend, locks })
     }
 
     async fn status(&self) -> Result<StoreStatus> {
@@ -151,7 +142,7 @@ impl Connection {
         Ok(())
     }
 
-    async fn raise_max_ttl(&self, new: Duration, force: bool) -> Result<String> {
+    async fn raise_max_ttl(&self, new: Duration) -> Result<String> {
         let old = self.status().await?.max_ttl;
         if new == old {
             return Ok(format!("max_ttl is already {old:?}; nothing to do"));
@@ -161,12 +152,6 @@ impl Connection {
             "cannot lower max_ttl from {old:?} to {new:?} on a live store, because a quarantine \
              must outlast every lease that may be in use"
         );
-        if !force && let Some(older) = self.older_members().await? {
-            bail!(
-                "cannot raise max_ttl, because members that run a release before 0.1.3 would stop \
-                 working: {older}; upgrade them first, or pass --force"
-            );
-        }
         self.change("raise max_ttl", StoreChange::RaiseMaxTtl(new)).await?;
         Ok(format!(
             "raised max_ttl from {old:?} to {new:?}\n\
@@ -174,19 +159,6 @@ impl Connection {
              Every URL needs max_ttl_seconds={}.",
             new.as_secs()
         ))
-    }
-
-    /// Lists the group's members that run a release before 0.1.3, if there are any.
-    async fn older_members(&self) -> Result<Option<String>> {
-        let Some(members) = &self.backend.members else {
-            return Ok(None);
-        };
-        let mut older = versions::older_members(&members.snapshot(&self.group).await?);
-        if older.len() > MAX_LISTED_MEMBERS {
-            let more = older.split_off(MAX_LISTED_MEMBERS).len();
-            older.push(format!("and {more} more"));
-        }
-        Ok((!older.is_empty()).then(|| older.join(", ")))
     }
 
     async fn set_lossless(&self, setting: Switch) -> Result<String> {
@@ -198,12 +170,6 @@ impl Connection {
             return Ok(format!("lossless is off: every new quarantine lasts at least {max_ttl:?}"));
         }
         self.warn_about_settings();
-        if let Some(older) = self.older_members().await? {
-            print_line(&format!(
-                "warning: members that run a release before 0.1.3 may not report a lost write: \
-                 {older}; upgrade them, or run `coordinator store lossless off`"
-            ));
-        }
         Ok(format!(
             "lossless is on: {}\n\
              Check the server with `coordinator doctor`, and run `coordinator restored` after any \

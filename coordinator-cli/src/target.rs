@@ -2,10 +2,8 @@
 
 use std::env;
 use std::fmt;
-use std::fs::DirBuilder;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
-use std::sync::Once;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
@@ -18,12 +16,16 @@ use coordinator_node::mysql::{self, MySqlBackend, MySqlConfig};
 use coordinator_node::postgres::{self, PostgresBackend};
 use coordinator_node::redis::{self, RedisBackend};
 use coordinator_node::sqlite::{self, SqliteConfig};
-use tracing::{Level, info, warn};
+use tracing::info;
 
 use crate::failure::{self, Failure};
 use crate::store_kind::{StoreKind, bad_url};
-use crate::{cleanup, values};
+use crate::{cleanup, missing_url, values};
 
+/// Tells a program which group its `exec` or `cron` is in. Nested commands don't adopt that group,
+/// because under a parent of version 0.1 they use `default`, and a rollout would split them.
+pub(crate) const PARENT_GROUP_VARIABLE: &str = "COORDINATOR_PARENT_GROUP";
+const DEFAULT_GROUP: &str = "default";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Closes the MySQL store that this process holds leases in.
@@ -33,11 +35,10 @@ static MYSQL_CLOSER: std::sync::OnceLock<mysql::__private::Closer> = std::sync::
 #[derive(Clone, clap::Args)]
 #[command(next_help_heading = "Store")]
 pub(crate) struct Target {
-    /// A URL such as postgres://…, redis://… or sqlite:FILE [default: a local SQLite file]
+    /// The store's URL, such as postgres://…, redis://… or sqlite:FILE
     ///
     /// Builds with the `mysql` or `kubernetes` feature also accept mysql://… or kubernetes:NAMESPACE.
     ///
-    /// The default file is coordinator/coordinator.db under $XDG_STATE_HOME or ~/.local/state.
     /// Commands never delete durable messages unless the URL sets `retention` or `cleanup=true`.
     #[arg(
         long,
@@ -47,9 +48,12 @@ pub(crate) struct Target {
         hide_env_values = true
     )]
     backend: Option<String>,
-    /// Coordinate with the processes that use this group name
-    #[arg(long, global = true, env = "COORDINATOR_GROUP", default_value = "default")]
-    pub(crate) group: String,
+    /// Coordinate with the processes that use this group name [default: default]
+    ///
+    /// `cron` has no default. Neither has a command that runs under an `exec` or `cron` in another
+    /// group.
+    #[arg(long, global = true, env = "COORDINATOR_GROUP")]
+    group: Option<String>,
     /// Wait up to this long at startup if the store is unreachable, starting or read-only
     ///
     /// Errors that need your attention, such as a wrong password, still fail immediately.
@@ -66,7 +70,7 @@ impl Target {
     pub(crate) fn new(url: &str, group: &str) -> Self {
         Self {
             backend: Some(url.into()),
-            group: group.into(),
+            group: Some(group.into()),
             wait_for_store: None,
             started: Instant::now(),
         }
@@ -85,8 +89,38 @@ impl Target {
                 Err(bad_url("memory:".into()).context(Failure::NoStore))
             }
             Some(url) => Ok(url.clone()),
-            None => local_url().context(Failure::NoStore),
+            None => Err(missing_url::error().context(Failure::NoStore)),
         }
+    }
+
+    /// Returns the group that the user named, if any.
+    pub(crate) fn named_group(&self) -> Option<&str> {
+        self.group.as_deref()
+    }
+
+    /// Returns the group to act on. Fails if the default may not be what the user means.
+    pub(crate) fn group(&self) -> anyhow::Result<&str> {
+        if let Some(group) = self.named_group() {
+            return Ok(group);
+        }
+        match env::var(PARENT_GROUP_VARIABLE) {
+            Ok(parent) if parent != DEFAULT_GROUP => Err(anyhow!(
+                "this command names no group, but the `exec` or `cron` that started it is in group \
+                 `{parent}`; set --group or COORDINATOR_GROUP to that name, or to `default` to \
+                 keep the group that this command used before 0.2"
+            )
+            .context(Failure::Usage)),
+            _ => Ok(DEFAULT_GROUP),
+        }
+    }
+
+    /// Fails unless the user named a group for `cron`.
+    #[cfg(unix)]
+    pub(crate) fn require_group(&self) -> anyhow::Result<()> {
+        let message = "`cron` requires a group, so that the jobs of different applications stay \
+            apart; set --group or COORDINATOR_GROUP to the same name on every machine that runs this \
+            crontab. An existing fleet that named no group uses COORDINATOR_GROUP=default";
+        self.named_group().map(drop).context(message).context(Failure::Usage)
     }
 
     /// Connects without joining the group.
@@ -145,43 +179,9 @@ impl Target {
             StoreKind::MySql => Box::pin(connect_to_mysql(&url, access, writes)).await,
             StoreKind::Postgres => Box::pin(connect_to_postgres(&url, access, writes)).await,
             StoreKind::Redis => Box::pin(connect_to_redis(&url, access, writes)).await,
-            StoreKind::Sqlite => self.open_file(&url, access, writes).await,
+            StoreKind::Sqlite => Box::pin(open_file(&url, access, writes)).await,
         }
         .context(Failure::NoStore)
-    }
-
-    async fn open_file(
-        &self,
-        url: &str,
-        access: Access,
-        writes: Writes,
-    ) -> anyhow::Result<Backend> {
-        let config = SqliteConfig::from_url(url)?;
-        let path = config.path();
-        let is_missing = path.try_exists().is_ok_and(|exists| !exists);
-        if matches!(access, Access::Restore | Access::Administer) && is_unused(path) {
-            bail!(NotSetUp(format!("`{}` has not been used as a store", path.display())));
-        }
-
-        // Creating the file would lock in its owner and `max_ttl` before the application can set
-        // them.
-        let reads_empty_store =
-            matches!(access, Access::Inspect | Access::Intervene | Access::Release)
-                && is_unused(path);
-        if is_missing && self.backend.is_some() {
-            // Report the missing file. Otherwise, a mistyped path would look like an idle fleet.
-            let creates_file = !reads_empty_store && writes == Writes::Allowed;
-            let action = if creates_file { "; creating it" } else { "" };
-            info!("`{}` does not exist{action}", path.display());
-        }
-        if reads_empty_store {
-            return Ok(coordinator_node::connect("memory:").await?);
-        }
-        let config = match writes {
-            Writes::Allowed => access.mark(config, sqlite::__private::inspect_only),
-            Writes::Later | Writes::Never => sqlite::__private::read_only(config),
-        };
-        Ok(config.connect().await?)
     }
 }
 
@@ -278,6 +278,34 @@ fn is_transient(error: &anyhow::Error) -> bool {
         || error.downcast_ref().is_some_and(sqlite::ConnectError::is_transient)
 }
 
+async fn open_file(url: &str, access: Access, writes: Writes) -> anyhow::Result<Backend> {
+    let config = SqliteConfig::from_url(url)?;
+    let path = config.path();
+    let is_missing = path.try_exists().is_ok_and(|exists| !exists);
+    if matches!(access, Access::Restore | Access::Administer) && is_unused(path) {
+        bail!(NotSetUp(format!("`{}` has not been used as a store", path.display())));
+    }
+
+    // Creating the file would lock in its owner and `max_ttl` before the application can set
+    // them.
+    let reads_empty_store =
+        matches!(access, Access::Inspect | Access::Intervene | Access::Release) && is_unused(path);
+    if is_missing {
+        // Report the missing file. Otherwise, a mistyped path would look like an idle fleet.
+        let creates_file = !reads_empty_store && writes == Writes::Allowed;
+        let action = if creates_file { "; creating it" } else { "" };
+        info!("`{}` does not exist{action}", path.display());
+    }
+    if reads_empty_store {
+        return Ok(coordinator_node::connect("memory:").await?);
+    }
+    let config = match writes {
+        Writes::Allowed => access.mark(config, sqlite::__private::inspect_only),
+        Writes::Later | Writes::Never => sqlite::__private::read_only(config),
+    };
+    Ok(config.connect().await?)
+}
+
 async fn connect_to_postgres(url: &str, access: Access, writes: Writes) -> anyhow::Result<Backend> {
     let config = access.mark(cleanup::postgres_config(url)?, postgres::__private::inspect_only);
     let config = match access {
@@ -287,7 +315,7 @@ async fn connect_to_postgres(url: &str, access: Access, writes: Writes) -> anyho
         | Access::Intervene
         | Access::Restore
         | Access::Administer
-        | Access::Follow => postgres::__private::accept_schema_version_3(config.migrate(false)),
+        | Access::Follow => postgres::__private::accept_previous_schema(config.migrate(false)),
         // On a direct connection, a standby takes over as soon as the holder disconnects, which
         // would race with the watchdog. Make standbys wait for a release or the TTL instead.
         Access::Own => config.direct(false),
@@ -323,6 +351,8 @@ async fn connect_to_postgres(url: &str, access: Access, writes: Writes) -> anyho
 
 async fn connect_to_redis(url: &str, access: Access, writes: Writes) -> anyhow::Result<Backend> {
     let config = access.mark(cleanup::redis_config(url)?, redis::__private::inspect_only);
+    // Operators must still reach a fleet that is running, and so must the releaser of a dead `exec`.
+    let config = if access == Access::Own { config } else { config.accept_split_brain(true) };
     let max_ttl = config.max_ttl;
     let config = match access {
         Access::Inspect
@@ -401,35 +431,4 @@ fn is_unused(file: &Path) -> bool {
             error.kind() == ErrorKind::NotFound && folder.is_dir()
         }
     }
-}
-
-/// Returns the default store's URL, creating the user's state directory if necessary.
-fn local_url() -> anyhow::Result<String> {
-    static NOTICE: Once = Once::new();
-    const ADVICE: &str = "set --backend or COORDINATOR_URL";
-
-    let variable = if cfg!(windows) { "LOCALAPPDATA" } else { "XDG_STATE_HOME" };
-    let folder = env::var_os(variable)
-        .map(PathBuf::from)
-        .filter(|path| path.is_absolute())
-        .or_else(|| Some(env::home_dir()?.join(".local/state")))
-        .with_context(|| format!("cannot find a home directory for the default store; {ADVICE}"))?
-        .join("coordinator");
-
-    let mut builder = DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder
-        .recursive(true)
-        .create(&folder)
-        .map_err(|error| anyhow!("cannot create {}: {error}; {ADVICE}", folder.display()))?;
-
-    let file = folder.join("coordinator.db").display().to_string();
-    let url = format!("sqlite:{}", file.replace('%', "%25").replace('?', "%3F"));
-    // Log this even with --quiet, or a server with a missing URL would silently elect itself leader.
-    NOTICE.call_once(|| {
-        let store = if tracing::enabled!(Level::INFO) { &url } else { "the default store" };
-        warn!("using {store} (this machine only); to coordinate across machines, {ADVICE}");
-    });
-    Ok(url)
 }

@@ -3,6 +3,7 @@ WORKDIR /source
 COPY . .
 RUN cargo build --release --locked --all-features --package coordinator-cli
 
+# Run this image with COORDINATOR_URL and COORDINATOR_GROUP set.
 FROM debian:bookworm-slim
 # Add the packages that your jobs need.
 RUN apt-get update \
@@ -13,6 +14,8 @@ COPY --from=build /source/target/release/coordinator /usr/local/bin/
 COPY examples/deploy/crontab /etc/coordinator/crontab
 USER 10001
 WORKDIR /home/coordinator
-RUN coordinator cron --check /etc/coordinator/crontab
-ENTRYPOINT ["coordinator", "cron", "--wait-for-store", "5m", "--drain-timeout", "10m", "--kill-after", "30s"]
+# Add your flags here, so that --check sees them too.
+ENV CRON_FLAGS="--wait-for-store 5m --drain-timeout 10m --kill-after 30s"
+RUN coordinator cron $CRON_FLAGS --check /etc/coordinator/crontab
+ENTRYPOINT ["sh", "-c", "exec coordinator cron $CRON_FLAGS \"$@\"", "sh"]
 CMD ["/etc/coordinator/crontab"]

@@ -32,6 +32,8 @@ spec:
             - name: COORDINATOR_URL
               valueFrom:
                 secretKeyRef: { name: jobs, key: url }
+            # Give each application its own group. A running fleet that named none is in `default`.
+            - { name: COORDINATOR_GROUP, value: jobs }
           ports:
             - { name: probes, containerPort: 9466 }
           livenessProbe:

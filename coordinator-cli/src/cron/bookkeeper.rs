@@ -42,7 +42,7 @@ pub(super) async fn run(supervisor: Supervisor, mut rollouts: watch::Receiver<Ar
         let current_problem = match bookkeeper.step(&rollout).await {
             Ok(()) => {
                 retry_delay = None;
-                bookkeeper.transition.as_ref().and_then(Transition::displacement)
+                bookkeeper.transition.as_ref().and_then(Transition::problem)
             }
             Err(error) => {
                 let error = format!("cannot record the crontab's jobs: {error:#}");

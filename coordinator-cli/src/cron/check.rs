@@ -17,20 +17,9 @@ pub(super) fn print(jobs: &[Job]) -> anyhow::Result<()> {
     for job in jobs {
         rows.push(row(job, now)?);
     }
-    recommend_names(jobs);
     match print_aligned(&rows) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         result => Ok(result?),
-    }
-}
-
-fn recommend_names(jobs: &[Job]) {
-    if let Some(job) = jobs.iter().find(|job| !job.has_name) {
-        crate::log::print_line(&format!(
-            "note: editing the command of an unnamed job renames it, and `cron` must then guess which \
-             job it replaces; to avoid that, name each job, as with `# coordinator: name={}` above line {}",
-            job.name, job.lines[0]
-        ));
     }
 }
 
@@ -48,10 +37,10 @@ fn print_aligned(rows: &[[String; 4]]) -> io::Result<()> {
 }
 
 fn row(job: &Job, now: Timestamp) -> anyhow::Result<[String; 4]> {
-    let zone_name = &job.settings.time_zone;
+    let zone_name = job.settings.zone();
     let next = Calendar::new(&job.expression(), zone_name)?.next_after(now).map(|next| {
         let (zone, label) = match TimeZone::get(zone_name) {
-            Ok(zone) => (zone, zone_name.as_str()),
+            Ok(zone) => (zone, zone_name),
             Err(_) => (TimeZone::UTC, "UTC"),
         };
         format!("{} {label}", zone.to_datetime(next).strftime("%F %T"))

@@ -1,4 +1,4 @@
-//! A job's shell command, and the name derived from it.
+//! A job's shell command, and the fingerprint that identifies it in the store.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -15,7 +15,8 @@ const LAUNCHERS: &[&str] = &[
     "bash", "chronic", "env", "exec", "nice", "node", "nohup", "perl", "php", "python", "python3",
     "ruby", "sh", "time",
 ];
-/// Programs that take options and then a command. Adding them to [`LAUNCHERS`] would rename jobs.
+/// Programs that take options and then a command. Adding them to [`LAUNCHERS`] would change
+/// fingerprints.
 const WRAPPERS: &[&str] = &["flock", "ionice", "nice", "setsid", "timeout"];
 const MAX_LABEL_CHARS: usize = 32;
 
@@ -48,16 +49,17 @@ impl Command {
         Self { script: script.into(), input: input.into() }
     }
 
-    /// Returns the name of a job that doesn't specify one.
+    /// Identifies the command without revealing its arguments. Up to 0.1.7, this was also the name
+    /// of a job that didn't specify one.
     ///
-    /// The result must never change between releases, or a mixed fleet would run the job twice.
-    pub(super) fn default_name(&self) -> String {
+    /// The result must never change between releases, or a mixed fleet would miss a rename.
+    pub(super) fn fingerprint(&self) -> String {
         let hash = xxh3_64(format!("{}\n{}", self.words().join(" "), self.input).as_bytes());
         format!("{}-{:08x}", self.label(), hash >> 32)
     }
 
     /// Returns the main program's file name. Arguments are never used, since they may be secret.
-    pub(super) fn label(&self) -> String {
+    fn label(&self) -> String {
         self.program_label().unwrap_or("job").chars().take(MAX_LABEL_CHARS).collect()
     }
 
@@ -146,12 +148,6 @@ impl Command {
     }
 }
 
-/// Returns the label in a default name, or `None` for any other name.
-pub(super) fn label_of(name: &str) -> Option<&str> {
-    let (label, hash) = name.rsplit_once('-')?;
-    (hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok()).then_some(label)
-}
-
 fn file_name(word: &str) -> Option<&str> {
     let path = word.split([';', '|', '&', '<', '>']).next()?;
     let name = path.rsplit('/').next()?.trim_matches(['"', '\'']);
@@ -199,8 +195,8 @@ mod tests {
     }
 
     #[test]
-    fn default_names_are_stable_and_ignore_spacing_and_comments() {
-        let name = |text| Command::parse(text).default_name();
+    fn fingerprints_are_stable_and_ignore_spacing_and_comments() {
+        let name = |text| Command::parse(text).fingerprint();
         assert_eq!(name("./sync.sh"), "sync.sh-ffe900b3");
         assert_eq!(name("cat -n%a"), "cat-4cbb8ee3");
         assert_eq!(name("a  b\tc # note"), name("a b c"));

@@ -1,6 +1,8 @@
 //! Reads a crontab into a list of jobs.
 
 mod annotation;
+mod capacity;
+mod differences;
 mod line;
 mod lint;
 mod parser;
@@ -15,6 +17,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use jiff::tz::TimeZone;
 
 use self::parser::{Diagnostic, Severity};
 use super::job::Job;
@@ -27,7 +30,7 @@ const MAX_MIB: u64 = 4;
 pub(super) fn load(options: &Options, mut report: impl FnMut(&str)) -> Result<(Vec<Job>, String)> {
     let file = options.file.display();
     let text = read(&options.file).with_context(|| format!("cannot read crontab `{file}`"))?;
-    let crontab = parser::parse(&text, &options.defaults, options.system);
+    let crontab = parser::parse(&text, &options.defaults, options.system, &TimeZone::system());
     let mut error_lines = Vec::<usize>::new();
     for Diagnostic { line, severity, message } in &crontab.diagnostics {
         let label = match severity {
@@ -46,6 +49,7 @@ pub(super) fn load(options: &Options, mut report: impl FnMut(&str)) -> Result<(V
         [line] => bail!("`{file}` has 1 error, on line {line}"),
         [line, ..] => bail!("`{file}` has {} errors, starting on line {line}", error_lines.len()),
     }
+    capacity::check(&crontab.jobs).with_context(|| format!("`{file}` is too large"))?;
     Ok((crontab.jobs, text))
 }
 
@@ -59,5 +63,5 @@ pub(super) fn read(path: &Path) -> Result<String> {
 
 #[cfg(test)]
 pub(super) fn jobs_in(text: &str) -> Vec<Job> {
-    parser::parse(text, &crate::exec::ScheduleOptions::default(), false).jobs
+    parser::parse(text, &crate::exec::ScheduleOptions::default(), false, &TimeZone::UTC).jobs
 }

@@ -21,7 +21,7 @@ pub(super) fn announce(supervisor: &Supervisor, version: &str) {
     supervisor.node().members().announce(metadata).ok();
 }
 
-/// Returns the version of a member's crontab, unless the member is too old to publish it.
+/// Returns the version of a member's crontab, unless the member hasn't published it yet.
 fn version_of(member: &Member) -> Option<&String> {
     member.profile.metadata.get(CRONTAB_KEY)
 }
@@ -184,7 +184,7 @@ impl Departure {
                 || report.runs.iter().any(|run| run.outcome == RunOutcome::Running)
         });
         if let Some(member) = holder {
-            // An older member doesn't say which jobs it has, but it would have started this one.
+            // This member hasn't said which jobs it has, but it would have started this one.
             let is_overdue = !is_active
                 && version_of(member).is_none()
                 && report.is_some_and(|report| report.status == ScheduleStatus::Overdue);

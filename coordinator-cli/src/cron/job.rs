@@ -5,6 +5,7 @@ use std::env;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use coordinator_node::__private::Origin;
 use nix::unistd::{AccessFlags, access};
 
 use super::command::Command;
@@ -22,17 +23,21 @@ pub(super) struct Job {
     pub(super) command: Command,
     pub(super) variables: Variables,
     pub(super) settings: ScheduleOptions,
-    /// Whether the file sets `name`, even if only to the default.
-    pub(super) has_name: bool,
-    /// Whether 0.1.2 ignores the job's `name`, and runs it under the default one.
-    pub(super) was_misnamed: bool,
-    /// The name of the commented-out job directly above, which this one may have been edited from.
-    pub(super) disabled_name: Option<String>,
 }
 
 impl Job {
     pub(super) fn expression(&self) -> String {
         self.times.iter().map(String::as_str).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Returns the job's record, without the fields that identify its file.
+    pub(super) fn origin(&self) -> Origin {
+        Origin {
+            command: Some(self.command.fingerprint()).filter(|command| *command != self.name),
+            line: self.lines[0],
+            times: self.expression(),
+            ..Origin::default()
+        }
     }
 
     /// Compares everything except the name and the position in the file.

@@ -1,20 +1,18 @@
 //! Works out what an edit did to a crontab's jobs, by comparing the file with the stored origins.
 //! There is no I/O here.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
 use coordinator_node::__private::Origin;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::job::Job;
-use super::pairing::{Evidence, Match, Profile, pair};
 
 /// Guards against a cycle of successors.
 const MAX_SUCCESSORS: usize = 32;
 
-/// Precedes the path of a job that has left that file, but can't be retired with confidence. Older
-/// versions preserve this when they rewrite the table, which they wouldn't do for a new field.
+/// Versions up to 0.1.7 put this before the path of a job that left its file without being retired.
 const LEFT: char = '-';
 
 pub(super) type Origins = BTreeMap<String, Origin>;
@@ -55,27 +53,17 @@ pub(super) struct Version {
     earlier_ids: Vec<String>,
 }
 
-/// A job that another one appears to replace.
+/// A job that another one replaces.
 #[derive(Clone, Debug)]
 pub(super) struct Predecessor {
     pub(super) name: String,
     /// The versions that are known to contain it.
     pub(super) versions: BTreeSet<String>,
-    /// If false, it could also be a similar job in an unrelated crontab.
-    pub(super) is_certain: bool,
 }
 
 impl Predecessor {
-    fn certain(name: &str) -> Self {
-        Self { name: name.to_owned(), versions: BTreeSet::new(), is_certain: true }
-    }
-
-    fn from_match(found: &Match<'_>) -> Self {
-        Self {
-            name: found.name.to_owned(),
-            versions: BTreeSet::new(),
-            is_certain: found.is_certain,
-        }
+    fn named(name: &str) -> Self {
+        Self { name: name.to_owned(), versions: BTreeSet::new() }
     }
 }
 
@@ -88,15 +76,15 @@ impl Version {
             .jobs
             .values()
             .filter(|job| !jobs.contains_key(&job.name))
-            .map(Profile::from_job)
+            .map(|job| (job.name.as_str(), job.origin()))
             .collect();
         let added: Vec<_> =
             jobs.values().filter(|job| !self.jobs.contains_key(&job.name)).collect();
 
         let mut renames = self.renames.clone();
         renames.retain(|name, _| jobs.contains_key(name));
-        for (name, found) in pair(&added, &deleted) {
-            let mut predecessor = Predecessor::from_match(&found);
+        for (name, former) in pair(added, deleted) {
+            let mut predecessor = Predecessor::named(former);
             predecessor.versions.insert(self.id.clone());
             renames.insert(name, predecessor);
         }
@@ -116,20 +104,7 @@ impl Version {
 
     /// Returns the origin that describes `job` in this version alone.
     pub(super) fn origin(&self, job: &Job) -> Origin {
-        let default_name = job.command.default_name();
-        Origin {
-            versions: vec![self.id.clone()],
-            path: self.path.clone(),
-            command: if default_name == job.name { None } else { Some(default_name) },
-            line: job.lines[0],
-            times: job.expression(),
-            ..Origin::default()
-        }
-    }
-
-    /// Returns the origin to assume for a job that only releases before 0.1.3 have run.
-    pub(super) fn unrecorded_origin(&self, times: String) -> Origin {
-        Origin { path: self.path.clone(), times, ..Origin::default() }
+        Origin { versions: vec![self.id.clone()], path: self.path.clone(), ..job.origin() }
     }
 
     /// Returns the active jobs that other versions of this crontab have, but this one doesn't.
@@ -150,13 +125,11 @@ impl Version {
             .collect()
     }
 
-    /// Returns the predecessor of each job in `new` that has one. `in_use` holds the members' versions.
+    /// Returns the predecessor of each job in `new` that has one.
     pub(super) fn predecessors(
         &self,
         new: &[&Job],
         origins: &Origins,
-        paused: &BTreeSet<String>,
-        in_use: &BTreeSet<String>,
     ) -> BTreeMap<String, Predecessor> {
         let is_active = |name: &str| Status::of(name, origins) == Status::Active;
         // The job that a reload replaced may itself have been waiting for an earlier one.
@@ -168,13 +141,16 @@ impl Version {
         let old_jobs: Vec<_> = self
             .other_active_jobs(origins)
             .filter(|(name, _)| !self.previous_names.contains(*name))
-            .map(|(name, origin)| {
-                let evidence = self.evidence(origin, &related, in_use);
-                Profile::stored(name, origin, evidence, paused.contains(name))
+            .filter(|(_, origin)| {
+                // A job that is named after its command is that command, whichever file has it.
+                origin.command.is_none()
+                    || self.has_path_of(origin)
+                    || origin.versions.iter().any(|id| related.contains(id))
             })
+            .map(|(name, origin)| (name, origin.clone()))
             .collect();
         let unmatched: Vec<_> = new.iter().copied().filter(|job| renamed(job).is_none()).collect();
-        let matches = pair(&unmatched, &old_jobs);
+        let matches = pair(unmatched, old_jobs);
 
         let name_by_successor: BTreeMap<_, _> = origins
             .iter()
@@ -185,10 +161,10 @@ impl Version {
             .collect();
         let stored = |job: &Job| match (name_by_successor.get(&job.name), matches.get(&job.name)) {
             // This is a rollback, which leads to the job's successor.
-            _ if origins.contains_key(&job.name) => Some(Predecessor::certain(&job.name)),
+            _ if origins.contains_key(&job.name) => Some(Predecessor::named(&job.name)),
             // Another member is in the middle of starting this job.
-            (Some(name), _) => Some(Predecessor::certain(name)),
-            (None, found) => found.map(Predecessor::from_match),
+            (Some(name), _) => Some(Predecessor::named(name)),
+            (None, found) => found.copied().map(Predecessor::named),
         };
 
         new.iter()
@@ -200,31 +176,6 @@ impl Version {
                 Some((job.name.clone(), self.latest(first, origins)?))
             })
             .collect()
-    }
-
-    /// Ends the guess for the jobs that this version could have replaced but didn't, once no member
-    /// has them. A job that a later edit adds then has nothing to do with them.
-    pub(super) fn mark_left(
-        &self,
-        origins: &mut Origins,
-        predecessors: &BTreeMap<String, Predecessor>,
-        in_use: &BTreeSet<String>,
-    ) {
-        let replaced: BTreeSet<_> =
-            predecessors.values().map(|predecessor| &*predecessor.name).collect();
-        let related = self.related_versions(origins);
-        let left: Vec<_> = self
-            .other_active_jobs(origins)
-            .filter(|(name, origin)| {
-                !replaced.contains(name)
-                    && !origin.is_in(in_use)
-                    && self.evidence(origin, &related, in_use) != Evidence::None
-            })
-            .map(|(name, _)| name.to_owned())
-            .collect();
-        for name in left {
-            origins.entry(name).and_modify(|origin| origin.path.insert(0, LEFT));
-        }
     }
 
     /// Follows a job's successors to the one that is current. Returns `None` if that is in this file.
@@ -240,28 +191,10 @@ impl Version {
                 }
                 break;
             };
-            job.is_certain &= origin.is_some_and(|origin| origin.is_certain);
             job.name.clone_from(name);
             job.versions = BTreeSet::from([version.clone()]);
         }
         (!self.jobs.contains_key(&job.name)).then_some(job)
-    }
-
-    fn evidence(
-        &self,
-        origin: &Origin,
-        related: &BTreeSet<&String>,
-        in_use: &BTreeSet<String>,
-    ) -> Evidence {
-        if origin.path.starts_with(LEFT) && !origin.is_in(in_use) {
-            Evidence::None
-        } else if origin.versions.iter().any(|id| related.contains(id)) {
-            Evidence::SharedJob
-        } else if self.has_path_of(origin) {
-            Evidence::SamePath
-        } else {
-            Evidence::None
-        }
     }
 
     fn has_path_of(&self, origin: &Origin) -> bool {
@@ -287,6 +220,25 @@ impl Version {
             .map(|(name, origin)| (name.as_str(), origin))
             .filter(|(name, origin)| origin.retired.is_none() && !self.jobs.contains_key(*name))
     }
+}
+
+/// Returns the old name of each new job that has the command of an old one. Jobs that share a command
+/// are paired in the order of their lines, and the last old one also precedes any further new ones.
+fn pair<'a>(mut new: Vec<&Job>, mut old: Vec<(&'a str, Origin)>) -> BTreeMap<String, &'a str> {
+    new.sort_by_key(|job| job.lines[0]);
+    old.sort_by_key(|(_, origin)| origin.line);
+    let mut names_by_command = BTreeMap::<_, VecDeque<_>>::new();
+    for (name, origin) in old {
+        let command = origin.command.unwrap_or_else(|| name.to_owned());
+        names_by_command.entry(command).or_default().push_back(name);
+    }
+    new.into_iter()
+        .filter_map(|job| {
+            let names = names_by_command.get_mut(&job.command.fingerprint())?;
+            let name = if names.len() > 1 { names.pop_front() } else { names.front().copied() };
+            Some((job.name.clone(), name?))
+        })
+        .collect()
 }
 
 fn hash(bytes: &[u8]) -> String {

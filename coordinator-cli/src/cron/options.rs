@@ -10,12 +10,12 @@ use crate::exec::{MemberOptions, ScheduleOptions};
 
 const EXAMPLES: &str = "Examples:
   coordinator cron --check crontab
-  coordinator cron --timeout 1h --drain-timeout 5m crontab
+  coordinator cron --group billing --timeout 1h --drain-timeout 5m crontab
 
 Example crontab:
   CRON_TZ=Europe/Berlin
+  # coordinator: name=sync
   */5 * * * *  ./sync.sh
-  @every 90m   ./refresh.sh
   # coordinator: name=backup timeout=2h retries=3 description=\"Nightly dump\"
   0 3 * * *    ./backup.sh";
 
@@ -39,6 +39,9 @@ pub(crate) struct Options {
     #[arg(value_hint = ValueHint::FilePath, help_heading = None)]
     pub(super) file: PathBuf,
     /// Validate the file and list its jobs, without using the store
+    ///
+    /// Pass the same flags as when you run the file, because --time-zone, --on-failure and --system
+    /// affect the result.
     #[arg(long, help_heading = None)]
     pub(super) check: bool,
     /// Reload the file whenever its contents change
@@ -65,8 +68,8 @@ impl Options {
 
 fn long_help() -> String {
     let settings = format!(
-        "A `# coordinator:` comment overrides the flags for the job below it. It accepts {}. Use \
-         `none` to turn off {}.",
+        "A `# coordinator:` comment names the job below it, and can override the flags. It accepts \
+         {}. Use `none` to turn off {}.",
         keys::list_all("and"),
         keys::list_accepting_none("or")
     );

@@ -4,22 +4,18 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use coordinator_node::__private::{Origin, crontab_versions, crontabs};
-use coordinator_node::ScheduleStatus;
 use tracing::info;
 
 use super::departure::snapshot;
 use super::lineage::{Origins, Status, Version};
 use crate::exec::Supervisor;
 
-/// This applies separately to unnamed jobs that were edited, and to other retired jobs. A job whose
-/// origin was deleted relies on some of the later ones being in its bucket of the table.
-const KEPT_RETIRED: usize = 256;
-/// Unnamed jobs that no member has, but that were never retired. They raise alerts, so keep more.
-const KEPT_ABANDONED: usize = 1_024;
+/// A job whose origin was deleted relies on some of the later ones being in its bucket of the table.
+const KEPT_RETIRED: usize = 512;
 /// Limits how long a reload waits for deletions.
 const BATCH: usize = 256;
 
-/// Deletes some of the oldest jobs above the limits, and returns how many. The jobs in `leaving` are
+/// Deletes some of the oldest jobs above the limit, and returns how many. The jobs in `leaving` are
 /// still needed.
 pub(super) async fn prune(
     supervisor: &Supervisor,
@@ -39,22 +35,7 @@ pub(super) async fn prune(
     let mut unused = unused(&origins, &in_use);
     unused.retain(|name, _| !version.jobs.contains_key(name) && !leaving.contains(name.as_str()));
 
-    let mut names = excess_retired(&unused);
-    let mut abandoned: Vec<_> = unused
-        .iter()
-        .filter(|(_, origin)| origin.retired.is_none() && origin.command.is_none())
-        .map(|(name, _)| name.clone())
-        .collect();
-    let excess = abandoned.len().saturating_sub(KEPT_ABANDONED);
-    if excess > 0 {
-        let reports = store.reports(abandoned.clone()).await?;
-        abandoned.retain(|name| {
-            reports.get(name).is_none_or(|report| report.status == ScheduleStatus::Overdue)
-        });
-        abandoned.sort_by_key(|name| reports.get(name).map(|report| report.state.next));
-        names.extend(abandoned.into_iter().take(excess));
-    }
-
+    let names = excess_retired(&unused);
     let batch: Origins =
         names.iter().take(BATCH).filter_map(|name| unused.remove_entry(name)).collect();
     if batch.is_empty() {
@@ -79,21 +60,12 @@ fn unused(origins: &Origins, in_use: &BTreeSet<String>) -> Origins {
     unused
 }
 
-/// Edits have their own limit, so that routine deploys don't displace named or deleted jobs.
 fn excess_retired(unused: &Origins) -> Vec<String> {
-    let (edited, others): (Vec<_>, Vec<_>) = unused
-        .iter()
-        .filter(|(_, origin)| origin.retired.is_some())
-        .partition(|(_, origin)| origin.successor.is_some() && origin.command.is_none());
-    [edited, others]
-        .into_iter()
-        .flat_map(|mut jobs| {
-            jobs.sort_by_key(|(_, origin)| origin.retired);
-            jobs.truncate(jobs.len().saturating_sub(KEPT_RETIRED));
-            jobs
-        })
-        .map(|(name, _)| name.clone())
-        .collect()
+    let mut retired: Vec<_> =
+        unused.iter().filter_map(|(name, origin)| Some((origin.retired?, name))).collect();
+    retired.sort_unstable();
+    retired.truncate(retired.len().saturating_sub(KEPT_RETIRED));
+    retired.into_iter().map(|(_, name)| name.clone()).collect()
 }
 
 /// Makes links skip the deleted jobs, so that a stale member still finds the current one.
@@ -121,7 +93,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns a job that was edited 300 times. Job `n` is in version `n`.
+    /// Returns a job that was renamed 600 times. Job `n` is in version `n`.
     fn edits() -> Origins {
         let origin = |n: i64| Origin {
             versions: vec![n.to_string()],
@@ -130,16 +102,15 @@ mod tests {
             is_certain: n != 5,
             ..Origin::default()
         };
-        (0..300).map(|n| (n.to_string(), origin(n))).collect()
+        (0..600).map(|n| (n.to_string(), origin(n))).collect()
     }
 
     #[test]
-    fn edits_do_not_displace_jobs_that_are_named_deleted_or_in_use() {
+    fn only_the_oldest_retired_jobs_that_are_not_in_use_are_deleted() {
         let mut origins = edits();
-        origins.get_mut("0").unwrap().command = Some("a-00000000".into());
-        origins.get_mut("1").unwrap().successor = None;
-        let excess = excess_retired(&unused(&origins, &["3".into()].into()));
-        assert_eq!(excess, (4..44).map(|n| n.to_string()).collect::<Vec<_>>());
+        origins.get_mut("0").unwrap().retired = None;
+        let excess = excess_retired(&unused(&origins, &["1".into()].into()));
+        assert_eq!(excess, (2..88).map(|n| n.to_string()).collect::<Vec<_>>());
     }
 
     #[test]
@@ -147,7 +118,7 @@ mod tests {
         let mut deleted = edits();
         let mut kept = Origins::from([deleted.remove_entry("0").unwrap()]);
         relink(&mut kept, &deleted);
-        assert_eq!(kept["0"].successor, Some(("300".into(), "300".into())));
+        assert_eq!(kept["0"].successor, Some(("600".into(), "600".into())));
         assert!(!kept["0"].is_certain);
     }
 }

@@ -11,7 +11,7 @@ use super::departure::{Departure, Progress};
 use super::job::Job;
 use super::lineage::Predecessor;
 
-/// Two files that are in use together for longer than this are taken to be different crontabs.
+/// A rollout that takes longer than this has stalled, or the files are different crontabs.
 pub(super) const MAX_ROLLOUT: Duration = Duration::from_hours(1);
 
 pub(super) struct Succession {
@@ -42,8 +42,6 @@ pub(super) enum Step {
     WaitForRun,
     Claim,
     TakeOver,
-    /// The predecessor has turned out to be an unrelated job.
-    StartBeside,
 }
 
 impl Succession {
@@ -67,10 +65,7 @@ impl Succession {
 
     /// Returns what to do after a check of the departure.
     pub(super) fn next_step(&mut self, name: &str) -> Step {
-        let has_expired =
-            !self.predecessor.is_certain && self.waiting_since.elapsed() > MAX_ROLLOUT;
         let step = match (&self.departure.progress, self.stage) {
-            (Progress::HeldBy(_), _) if has_expired => Step::StartBeside,
             (Progress::HeldBy(_), _) => Step::WaitForMember,
             (Progress::Ending, _) => Step::WaitForRun,
             (Progress::Gone(_), Stage::Unclaimed) => Step::Claim,
@@ -78,7 +73,7 @@ impl Succession {
         };
         if self.previous_step != Some(step) {
             self.previous_step = Some(step);
-            self.log(name, step);
+            self.log(name);
         }
         step
     }
@@ -96,8 +91,21 @@ impl Succession {
         }
     }
 
+    /// Explains a wait that needs an operator. A job that has never started can't become overdue, so
+    /// nothing else would report it.
+    pub(super) fn problem(&self, name: &str, now: Instant) -> Option<String> {
+        let has_stalled = now.duration_since(self.waiting_since) > MAX_ROLLOUT;
+        self.displacement(name).or_else(|| match &self.departure.progress {
+            Progress::HeldBy(member) if has_stalled => Some(format!(
+                "job `{name}` has waited for over an hour to replace `{}`, which {member} still has",
+                self.predecessor.name
+            )),
+            _ => None,
+        })
+    }
+
     /// Explains why a job that used to run doesn't, if that is the case.
-    pub(super) fn displacement(&self, name: &str) -> Option<String> {
+    fn displacement(&self, name: &str) -> Option<String> {
         let was_replaced = self.retired.is_some() || self.is_outdated;
         match &self.departure.progress {
             Progress::HeldBy(member) if was_replaced => Some(format!(
@@ -117,40 +125,51 @@ impl Succession {
 
     /// Returns the last due time that `job` isn't responsible for.
     pub(super) fn starts_after(&self, job: &Job, now: Timestamp) -> Timestamp {
-        if self.previous_step == Some(Step::StartBeside) {
-            return now - self.waiting_since.elapsed();
-        }
         // A run that the predecessor missed is only caught up if it is due in both versions (J5).
         let missed = self
             .final_report()
             .map(|report| &report.state)
             .filter(|state| {
-                state.cron == job.expression() && state.time_zone == job.settings.time_zone
+                state.cron == job.expression() && state.time_zone == job.settings.zone()
             })
             .and_then(|state| state.next);
         let handled = missed.map_or(now, |due| due - Duration::from_secs(1));
         handled.clamp(now - MAX_ROLLOUT, now)
     }
 
-    fn log(&self, name: &str, step: Step) {
+    fn log(&self, name: &str) {
         let old = &self.predecessor.name;
         match (&self.departure.progress, self.displacement(name)) {
-            (Progress::HeldBy(member), _) if step == Step::StartBeside => {
-                warn!("starting job `{name}`, although {member} still has `{old}`");
-            }
             (Progress::HeldBy(_), Some(text)) => warn!(
                 "{text}; update this member's crontab, or finish the rollback on the other members; \
                  if the jobs are unrelated, use a separate --group"
             ),
             (Progress::HeldBy(member), None) => warn!(
-                "job `{name}` appears to replace `{old}`, and starts once {member} and the other \
-                 members have this crontab too; if the jobs are unrelated, name the new one or use \
-                 a separate --group"
+                "job `{name}` replaces `{old}`, and starts once {member} and the other members have \
+                 this crontab too; if the jobs are unrelated, use a separate --group"
             ),
             (Progress::Ending, _) => {
                 info!("job `{name}` replaces `{old}`; waiting for any run of that job to finish");
             }
             (Progress::Gone(_), _) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// J7.
+    #[test]
+    fn a_stalled_rename_is_reported_and_keeps_waiting() {
+        let began = Instant::now();
+        let old = Predecessor { name: "old".into(), versions: ["1".to_owned()].into() };
+        let mut succession = Succession::new(old, None, began);
+        succession.departure.progress = Progress::HeldBy("web-1".into());
+        assert_eq!(succession.problem("new", began + MAX_ROLLOUT), None);
+        let problem = succession.problem("new", began + 2 * MAX_ROLLOUT).unwrap();
+        assert!(problem.ends_with("replace `old`, which web-1 still has"), "{problem}");
+        assert!(matches!(succession.next_step("new"), Step::WaitForMember));
     }
 }

@@ -8,7 +8,6 @@ use anyhow::Result;
 use coordinator_node::__private::{Crontabs, Origin};
 use jiff::Timestamp;
 
-use super::command::label_of;
 use super::job::Job;
 use super::lineage::{Origins, Predecessor, Status, Version};
 use super::rollout::Rollout;
@@ -24,34 +23,19 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) async fn read(
-        store: &Crontabs,
-        rollout: &Rollout,
-        in_use: &BTreeSet<String>,
-    ) -> Result<Self> {
-        let ((listed, mut origins), paused) = tokio::try_join!(store.read(), store.paused())?;
+    pub(super) async fn read(store: &Crontabs, rollout: &Rollout) -> Result<Self> {
+        let (listed, origins) = store.read().await?;
         let version = rollout.version.clone();
         let is_outdated = rollout.is_outdated;
         let is_new = |job: &&Job| match Status::of(&job.name, &origins) {
             // An outdated member may have listed a job again after its origin was deleted.
-            Status::Unknown => job.was_misnamed || is_outdated || !listed.contains(&job.name),
+            Status::Unknown => is_outdated || !listed.contains(&job.name),
             Status::Active => false,
             Status::Deleted | Status::Replaced => true,
         };
         let new: Vec<_> = version.jobs.values().filter(is_new).collect();
-
-        let labels: BTreeSet<_> = new.iter().map(|job| job.command.label()).collect();
-        let unrecorded = listed.into_iter().filter(|name| {
-            !version.jobs.contains_key(name)
-                && !origins.contains_key(name)
-                && label_of(name).is_some_and(|label| labels.contains(label))
-        });
-        for (name, report) in store.reports(unrecorded.collect()).await? {
-            origins.insert(name, version.unrecorded_origin(report.state.cron));
-        }
-
         Ok(Self {
-            predecessors: version.predecessors(&new, &origins, &paused, in_use),
+            predecessors: version.predecessors(&new, &origins),
             version,
             is_outdated,
             origins,
@@ -73,10 +57,6 @@ impl Survey {
 
     /// Records that this version has its jobs. Those with a predecessor don't become active yet.
     pub(super) fn register(&self, origins: &mut Origins, in_use: &BTreeSet<String>) {
-        // An outdated file isn't an edit of the current one.
-        if !self.is_outdated {
-            self.version.mark_left(origins, &self.predecessors, in_use);
-        }
         for job in self.independent() {
             self.record(job, origins, in_use);
         }
@@ -113,7 +93,8 @@ impl Survey {
             let origin = origins.entry(predecessor.name.clone()).or_default();
             origin.retired.get_or_insert(now);
             origin.successor.get_or_insert((name.to_owned(), self.version.id.clone()));
-            origin.is_certain |= predecessor.is_certain;
+            // Without this, a 0.1.7 member that has the old job would start it again after an hour.
+            origin.is_certain = true;
         }
         winner
     }

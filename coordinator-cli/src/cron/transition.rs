@@ -53,7 +53,7 @@ impl Transition {
     ) -> Result<Self> {
         let store = crontabs(supervisor.node());
         let began = Instant::now();
-        let survey = Survey::read(&store, &rollout, &versions_in_use(supervisor)).await?;
+        let survey = Survey::read(&store, &rollout).await?;
 
         let mut deleted = rollout.version.deleted(&survey.origins);
         let mut successions = BTreeMap::new();
@@ -108,7 +108,7 @@ impl Transition {
                     Step::WaitForMember => admission = Admission::Deferred,
                     Step::WaitForRun => {}
                     Step::Claim => claiming.push(name.clone()),
-                    Step::TakeOver | Step::StartBeside => starting.push(name.clone()),
+                    Step::TakeOver => starting.push(name.clone()),
                 }
                 self.rollout.decide(name, admission);
             }
@@ -136,9 +136,11 @@ impl Transition {
         self.successions.values().map(|succession| &succession.departure).chain(&self.deleted)
     }
 
-    /// Describes a job in this file that another member's job keeps from running again.
-    pub(super) fn displacement(&self) -> Option<String> {
-        self.successions.iter().find_map(|(name, succession)| succession.displacement(name))
+    /// Describes a job in this file that another member's job keeps from running, unless that is
+    /// part of an ordinary rollout.
+    pub(super) fn problem(&self) -> Option<String> {
+        let now = Instant::now();
+        self.successions.iter().find_map(|(name, succession)| succession.problem(name, now))
     }
 
     fn admit_independent(&self) {
@@ -218,9 +220,9 @@ impl Transition {
         for (name, starts_after) in names.iter().zip(activations) {
             if paused.contains(name) {
                 let reason = match heirs.iter().find(|(heir, _)| heir == name) {
-                    Some((_, former)) => format!(
-                        "starts paused, because it appears to replace the paused job `{former}`"
-                    ),
+                    Some((_, former)) => {
+                        format!("starts paused, because it replaces the paused job `{former}`")
+                    }
                     None if self.survey.retired(name).is_some() => {
                         "is back, and is still paused".into()
                     }

@@ -117,10 +117,7 @@ pub(super) fn max_ttl(report: &mut Report, stored: Duration, configured: Duratio
     if stored < configured {
         return report
             .note("settings", found)
-            .means(format!(
-                "TTLs are limited to {stored:?}, and releases before 0.1.3 can't start with this \
-                 URL."
-            ))
+            .means(format!("TTLs are limited to {stored:?}."))
             .fix(format!(
                 "once every process uses this value, run `coordinator store max-ttl {configured:?}`"
             ));

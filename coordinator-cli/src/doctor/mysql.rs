@@ -84,7 +84,7 @@ fn version(report: &mut Report, probe: &Probe) {
     };
     report
         .problem("version", format!("{version}: {product} is not supported"))
-        .means(format!("Two processes could hold the same lease, because {reason}."))
+        .means(format!("{NO_START} Two of them could hold the same lease, because {reason}."))
         .fix("use `coordinator move` to switch to another store, such as MySQL, Postgres or Redis");
 }
 

@@ -9,10 +9,9 @@ mod vacuum;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
-use coordinator_core::trust::DEFAULT_TTL;
-use coordinator_core::{Group, Guarantee, Guarantees};
+use coordinator_core::{DEFAULT_TTL, Group, Guarantee, Guarantees};
 use coordinator_node::postgres::{
-    ConnectError, Leases, NetworkPath, PostgresConfig, Probe, Spill, Takeover,
+    ConnectError, NetworkPath, PostgresConfig, Probe, Spill, Takeover,
 };
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -37,7 +36,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
 
     let pgpool = probe.pgpool_version().await?;
     match &pgpool {
-        Some(version) => pgpool::examine(report, version, path, &config.application_name),
+        Some(version) => pgpool::examine(report, version, path),
         None => pooler(report, path, server),
     }
 
@@ -56,7 +55,8 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         NetworkPath::Translated if pgpool.is_some() => NetworkPath::Pooled,
         path => path,
     };
-    common::guarantees(report, &sees_dead_holders(probe, config, liveness_path, waits_for_ttl));
+    let takeovers = sees_dead_holders(probe, config, server, liveness_path, waits_for_ttl);
+    common::guarantees(report, &takeovers);
     common::timing(report, async || {
         let query = "select (extract(epoch from clock_timestamp()) * 1e6)::bigint as value";
         let Column { value } = row(probe, query).await?;
@@ -175,6 +175,11 @@ async fn schema(
     let may_migrate: Column<bool> = row(probe, include_str!("postgres/may_migrate.sql")).await?;
     if version >= needed {
         report.ok("schema", found);
+    } else if probe.has_other_tables().await? {
+        report
+            .problem("schema", format!("{found}, and has other tables"))
+            .means("Processes can't start, because this is probably your application's schema.")
+            .fix("append `&schema=coordinator` or another unused schema to the URL, or run `coordinator migrate` to use it anyway");
     } else if !may_migrate.value {
         report
             .problem("schema", found)
@@ -195,7 +200,7 @@ async fn schema(
             .fix("run `coordinator migrate`");
     }
 
-    if version == 0 {
+    if version < Probe::PREVIOUS_SCHEMA_VERSION {
         return Ok(false);
     }
     let missing = texts(probe, include_str!("postgres/missing_privileges.sql")).await?;
@@ -210,9 +215,11 @@ async fn schema(
     Ok(missing.is_empty())
 }
 
+const IDENTITY: &str = "select max_ttl, leases = 'row' as waits_for_ttl from {schema}.identity";
+
 /// Returns whether the schema forces every takeover to wait for the TTL.
 async fn identity(report: &mut Report, probe: &Probe, config: &PostgresConfig) -> Result<bool> {
-    let mut found: Vec<Identity> = rows(probe, include_str!("postgres/identity.sql")).await?;
+    let mut found: Vec<Identity> = rows(probe, IDENTITY).await?;
     let Some(identity) = found.pop() else {
         report
             .note("quarantine", "the tables are empty, possibly after a schema-only restore")
@@ -243,16 +250,21 @@ async fn identity(report: &mut Report, probe: &Probe, config: &PostgresConfig) -
 fn sees_dead_holders(
     probe: &Probe,
     config: &PostgresConfig,
+    server: &Server,
     path: NetworkPath,
     schema_waits: bool,
 ) -> Guarantees {
     let guarantee = Guarantee::SeesDeadHolders;
-    let url_waits = config.takeover == Takeover::WaitOut || config.leases == Leases::Row;
+    let url_waits = config.takeover == Takeover::WaitOut;
     let (found, remedy) = match path {
         _ if schema_waits => ("the schema was created with leases=row", "use a new schema"),
         _ if url_waits => (
-            "the URL sets takeover=wait-out or leases=row",
-            "remove the parameter, unless sessions may be terminated on the server side",
+            "the URL sets takeover=wait-out",
+            "remove the parameter, unless your network can reset connections",
+        ),
+        _ if !server.counts_terminations => (
+            "Postgres 14 can't tell a terminated session from a crash",
+            "upgrade to Postgres 15 or later",
         ),
         NetworkPath::Pooled => {
             ("the pooler hides client disconnects", "connect directly to the server")
@@ -336,6 +348,7 @@ struct Column<T> {
 #[derive(Deserialize)]
 struct Server {
     version: String,
+    counts_terminations: bool,
     role: String,
     database: String,
     isolation: String,
@@ -354,7 +367,6 @@ struct Host {
 #[derive(Deserialize)]
 struct Identity {
     max_ttl: u64,
-    quarantine: u64,
     waits_for_ttl: bool,
 }
 

@@ -154,10 +154,15 @@ fn primary(report: &mut Report, probe: &Probe) {
             )
         }
     };
-    report
-        .warning(check, found)
-        .means(format!("If a network partition causes a failover, {}.", risk.consequence))
-        .fix(risk.remedy);
+    let consequence = format!("If a network partition causes a failover, {}.", risk.consequence);
+    if probe.refuses_split_brain() {
+        report.problem(check, found).means(format!("{NO_START} {consequence}")).fix(format!(
+            "on the primary and every replica, {}, or accept the risk with `accept_split_brain=true`",
+            risk.remedy
+        ));
+    } else {
+        report.warning(check, found).means(consequence).fix(risk.remedy);
+    }
 }
 
 fn has_replicas(probe: &Probe) -> bool {

@@ -1,20 +1,16 @@
 //! Reports how the connections of the other checks were protected.
 
-use coordinator_backend_kit::__private::{TlsMode, security_report};
+use coordinator_backend_kit::__private::{TlsMode, weakest_protection};
 
 use super::report::Report;
 use crate::store_kind::StoreKind;
 
 pub(super) fn examine(report: &mut Report, url: &str) {
-    let observed = security_report();
     if matches!(StoreKind::of(url), Ok(StoreKind::Sqlite)) {
         report.ok("tls", "not needed for a local file");
     } else if report.reached {
-        let (mode, roots) = observed.weakest.unwrap_or((TlsMode::Disable, String::new()));
+        let (mode, roots) = weakest_protection().unwrap_or((TlsMode::Disable, String::new()));
         protection(report, mode, &roots);
-    }
-    for (problem, fix) in observed.warnings {
-        report.warning("tls", problem).fix(fix);
     }
 }
 

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use coordinator_core::trust::MIN_TTL;
-use coordinator_core::{Backend, Claim, ClaimId, ErrorKind, FencingToken, Group, Instance};
+use coordinator_core::{
+    Backend, Claim, ClaimId, ErrorKind, FencingToken, Group, Instance, MIN_TTL,
+};
 use coordinator_node::sqlite::__private::read_only;
 use coordinator_node::sqlite::{SqliteConfig, sqlite_version};
 

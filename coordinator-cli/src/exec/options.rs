@@ -40,10 +40,12 @@ Main variables passed to the program (the manual lists all of them):
 SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGWINCH are forwarded to the program. While no program is \
 running, SIGQUIT stops `exec` and the others are ignored. Press Ctrl-C twice to kill the program.
 
-Daemons that the program starts keep running after it exits, as does work under `su -c`, \
-`runuser -c` or `setsid`. On Linux, they are killed if you pass --kill-descendants, if `exec` stopped \
-the program or sent it SIGHUP, SIGQUIT or the --on-change signal, if a signal killed it, or if it \
-exits with 130, 137 or 143. If the program fails and leaves any running, a warning names them.
+When the program exits, `exec` keeps the lease and waits for the processes that it started, except \
+agents such as ssh-agent. Under a lock or --every, a program that succeeds leaves its daemons running, \
+including work under `su -c`, `runuser -c` or `setsid`. In the other modes, a daemon takes the \
+program's place, and a failure kills what remains. Everything is killed if `exec` stopped the program \
+or sent it SIGHUP, SIGQUIT or the --on-change signal, if a signal killed it, or if it exits with 130, \
+137 or 143.
 
 Exits with the program's exit code (128+N if killed by signal N), or:
   1    Invalid setting or other error
@@ -70,6 +72,7 @@ Exits with the program's exit code (128+N if killed by signal N), or:
     mut_args = restrict_to_modes,
 )]
 #[cfg_attr(not(unix), allow(dead_code, reason = "`exec` is Unix-only"))]
+#[expect(clippy::struct_excessive_bools, reason = "each one is a flag")]
 pub(crate) struct Options {
     /// Run on one elected leader while the others stand by
     #[arg(long, value_name = "NAME", group = "mode", help_heading = "Mode")]
@@ -120,13 +123,19 @@ pub(crate) struct Options {
 
     #[command(flatten)]
     pub(super) settings: MemberOptions,
-    /// Kill everything that the program started before releasing the lease (Linux only)
+    /// When the program exits, kill everything that it started (Linux only)
     ///
-    /// Use this if the program runs work through `su -c`, `runuser -c` or `setsid`, which can
-    /// otherwise outlive it. It applies however the program ends, and also kills daemons and agents
-    /// such as ssh-agent. It doesn't apply to daemons that --on-failure or --items-command start.
+    /// This applies however the program ends, and also kills daemons and agents such as ssh-agent.
+    /// It doesn't apply to daemons that --on-failure or --items-command start.
     #[arg(long, help_heading = "Settings")]
     pub(super) kill_descendants: bool,
+    /// When the program exits, leave its daemons running without the lease
+    ///
+    /// A daemon is a process with its own session, which includes work under `su -c`, `runuser -c`
+    /// or `setsid`. Daemons are still killed if the program is stopped or interrupted.
+    #[arg(long, conflicts_with = "kill_descendants", help_heading = "Settings")]
+    #[arg(hide_short_help = true)]
+    pub(super) leave_daemons: bool,
 
     /// Give up after this long [default: wait indefinitely]
     #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with_all = modes_except(LOCK_MODES))]

@@ -84,13 +84,13 @@ impl MemberOptions {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
 #[command(next_help_heading = Self::HEADING)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct ScheduleOptions {
-    /// A time zone, such as Europe/Berlin
-    #[arg(long, value_name = "ZONE", default_value = "UTC")]
-    pub(crate) time_zone: String,
+    /// A time zone, such as Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE")]
+    pub(crate) time_zone: Option<String>,
     /// Time limit for each attempt [default: no limit]
     ///
     /// The program receives SIGTERM, then SIGKILL after --kill-after.
@@ -150,29 +150,12 @@ pub(crate) struct ScheduleOptions {
     pub(crate) leave_daemons: bool,
 }
 
-impl Default for ScheduleOptions {
-    fn default() -> Self {
-        Self {
-            time_zone: "UTC".into(),
-            skip_after: None,
-            timeout: None,
-            retries: 0,
-            retry_delay: None,
-            retry_interrupted: false,
-            retry_unknown: false,
-            jitter: None,
-            keep_runs: None,
-            on_failure: None,
-            description: None,
-            tag_output: false,
-            keep_output: false,
-            leave_daemons: false,
-        }
-    }
-}
-
 impl ScheduleOptions {
     pub(super) const HEADING: &str = "Schedule";
+
+    pub(crate) fn zone(&self) -> &str {
+        self.time_zone.as_deref().unwrap_or("UTC")
+    }
 
     /// Validates everything except the time zone, which is checked with the expression.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
@@ -190,7 +173,7 @@ impl ScheduleOptions {
 
     pub(super) fn apply(&self, schedule: Schedule, member: &MemberOptions) -> Schedule {
         let mut schedule = schedule
-            .time_zone(&self.time_zone)
+            .time_zone(self.zone())
             .skip_after(self.skip_after.unwrap_or(Duration::MAX))
             .retries(self.retries)
             .jitter(self.jitter.unwrap_or_default())

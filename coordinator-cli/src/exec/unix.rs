@@ -1,6 +1,7 @@
 //! The supervisor and its helper processes.
 
 mod alarm;
+mod background;
 mod capture;
 mod checkpoints;
 mod children;
@@ -14,6 +15,7 @@ mod items;
 mod join;
 mod launcher;
 mod ledger;
+mod leftovers;
 mod lock;
 mod lock_request;
 mod mark;
@@ -39,13 +41,14 @@ use std::process::ExitCode;
 
 use nix::sys::signal::SigSet;
 
+pub(crate) use self::background::Background;
 pub(crate) use self::capture::Capture;
 pub(crate) use self::checkpoints::request_checkpoint;
 pub(crate) use self::descendants::untracked_reason;
 pub(crate) use self::join::Role;
 pub(crate) use self::member::run_member;
 pub(crate) use self::modes::run;
-pub(crate) use self::program::{Background, Input, Invocation};
+pub(crate) use self::program::{Input, Invocation};
 pub(crate) use self::supervisor::Supervisor;
 
 /// Runs the watchdog, releaser or launcher if `argv[0]` selects one of them. Every process but the

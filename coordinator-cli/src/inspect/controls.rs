@@ -7,15 +7,13 @@ use serde::Serialize;
 
 use super::failures;
 use super::fleet::{Fleet, State};
-use super::output::{listed, note, warn};
+use super::output::{note, warn};
 use super::work::WorkId;
 
 #[derive(Clone, Default, PartialEq, Serialize)]
 pub(super) struct Report {
     /// Freezes, then cordons, then pins.
     pub(super) controls: Vec<Control>,
-    /// Live members whose version predates controls. Empty if there are no controls.
-    pub(super) controls_ignored_by: Vec<String>,
     /// Why the controls couldn't be read. This doesn't affect the rest of the state.
     pub(super) controls_error: Option<String>,
 }
@@ -61,25 +59,6 @@ impl Report {
     pub(super) fn count(&self, kind: Kind) -> usize {
         self.controls.iter().filter(|control| control.kind == kind).count()
     }
-
-    pub(super) fn warning(&self) -> Option<String> {
-        self.controls_error.clone().or_else(|| ignored_warning(&self.controls_ignored_by))
-    }
-}
-
-pub(super) fn ignored_warning(members: &[String]) -> Option<String> {
-    if members.is_empty() {
-        return None;
-    }
-    Some(format!(
-        "controls are ignored while an older version is the planner; upgrade {}",
-        listed(members)
-    ))
-}
-
-pub(super) async fn ignored_by(operator: &Operator) -> Result<Vec<String>> {
-    let members = operator.placement().ignored_by().await?;
-    Ok(members.iter().map(ToString::to_string).collect())
 }
 
 pub(super) fn target_name(target: &PinTarget) -> String {
@@ -100,9 +79,6 @@ pub(super) async fn read(operator: &Operator) -> Result<(Fleet, Report)> {
         }
         Err(error) => report.controls_error = Some(with_causes(&error)),
     }
-    if !report.controls.is_empty() {
-        report.controls_ignored_by = ignored_by(operator).await?;
-    }
     Ok((fleet, report))
 }
 
@@ -112,7 +88,7 @@ pub(super) async fn marked_fleet(operator: &Operator) -> Result<Fleet> {
     if let Err(error) = failures::mark(operator, &mut fleet).await {
         note(&format!("cannot tell which work is failing: {error:#}"));
     }
-    if let Some(warning) = report.warning() {
+    if let Some(warning) = report.controls_error {
         warn(&warning);
     }
     Ok(fleet)

@@ -354,15 +354,10 @@ pub(super) fn group_has_no(operator: &Operator, what: &str) -> String {
     format!("group `{}` has no {what} (check --group and --backend)", operator.group())
 }
 
-/// Explains a missing leader. Only the voters know who leads an election that has no lease.
-pub(super) const VOTES_UNLISTED: &str =
-    "elections by vote aren't listed, unless their quorum is `live`";
-
 /// Builds the error for an election that has no lease in the store.
 pub(super) fn no_leader(operator: &Operator, election: &str, leaders: &[Lease]) -> anyhow::Error {
     let names = leaders.iter().map(|lease| &lease.name);
-    let error = unknown(operator, "leader of", election, names);
-    anyhow!("{error}; {VOTES_UNLISTED}")
+    unknown(operator, "leader of", election, names)
 }
 
 /// Builds an error for an unknown name, listing some valid ones.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use coordinator_node::Operator;
 
-use super::fleet::{self, Lease, VOTES_UNLISTED, group_has_no};
+use super::fleet::{self, Lease, group_has_no};
 use super::output::{Output, UNCONFIRMED, age, label, pairs, ranges};
 use super::{controls, locks};
 
@@ -13,7 +13,7 @@ pub(super) async fn leaders(operator: &Operator, output: Output) -> Result<()> {
     let leaders = fleet::leaders(operator).await?;
     let header = ["ELECTION", "LEADER", "AGE", "TOKEN", "STATUS"];
     let rows = leaders.iter().map(row);
-    let if_empty = format!("{}; {VOTES_UNLISTED}", group_has_no(operator, "leaders"));
+    let if_empty = group_has_no(operator, "leaders");
     output.optional(&["STATUS"]).table(&leaders, header, rows, &if_empty)
 }
 

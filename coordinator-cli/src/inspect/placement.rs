@@ -323,7 +323,7 @@ async fn list(operator: &Operator, output: Output) -> Result<()> {
     });
     let header = ["CONTROL", "NAME", "TARGET", "STATUS"];
     output.table(&report.controls, header, rows, &group_has_no(operator, "controls"))?;
-    if let Some(warning) = report.warning() {
+    if let Some(warning) = report.controls_error.clone() {
         warn(&warning);
     }
     Ok(())

@@ -92,7 +92,7 @@ impl<'a> Term<'a> {
         ensure!(
             wait.send_until(request, has_ended).await?,
             "{} is still the leader after {:?} (--timeout); it may be finishing its work, \
-             disconnected, or running an older version",
+             be disconnected, or have been elected by fixed voters, who ignore this request",
             self.holder.owner,
             wait.timeout
         );
@@ -159,7 +159,7 @@ pub(crate) struct Transfer {
     /// The next leader, which must be a candidate in that election
     ///
     /// The current leader keeps working unless this member confirms within 5s (10s on Kubernetes) that
-    /// it can take over. Members that run an older version can't be checked.
+    /// it can take over.
     member: String,
     #[command(flatten)]
     wait: Wait,

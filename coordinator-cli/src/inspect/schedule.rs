@@ -165,8 +165,7 @@ async fn cancel(operator: &Operator, name: &str) -> Result<()> {
         }
         ensure!(
             Instant::now() < deadline,
-            "`{name}` is still running after {CANCEL_TIMEOUT:?}; it may be slow to stop, or its \
-             member may run a version before 0.1.3, which ignores this request"
+            "`{name}` is still running after {CANCEL_TIMEOUT:?}; it may be slow to stop"
         );
         sleep(POLL_INTERVAL).await;
     }

@@ -169,10 +169,7 @@ impl Move {
         drop(bar);
         let outcome = outcome.map_err(|error| explain("move the group", error))?;
         report(self.output, &outcome, "moved", &format!("moved group `{group}` to {url}"))?;
-        note(
-            "start the fleet with the new URL; once every group has moved, revoke access to the old \
-             store, because versions before 0.1.4 can still use it",
-        );
+        note("start the fleet with the new URL");
         if outcome == Outcome::AlreadyDone {
             note(COPY_AGAIN);
         }
@@ -187,7 +184,7 @@ impl Import {
         if self.dry_run && !self.output.json {
             print(&dry_run::describe(&file))?;
         }
-        let group = &store.group;
+        let group = store.group()?;
         let exported = &file.summary().group;
         ensure!(
             self.rename || group == exported,
@@ -315,8 +312,9 @@ async fn mark(operator: &Operator) -> Option<String> {
 }
 
 async fn connect(store: &Target, access: Access, writes: Writes) -> Result<Operator> {
+    let group = store.group()?;
     let backend = store.connect_as(access, writes).await?;
-    Ok(Node::builder(store.group.as_str()).member("operator").backend(backend).operator().await?)
+    Ok(Node::builder(group).member("operator").backend(backend).operator().await?)
 }
 
 fn blame_target_url(mut error: anyhow::Error) -> anyhow::Error {

@@ -17,30 +17,25 @@ In JSON, `quarantine` is null or has `reason`, `seconds_left` and a `cause`:
   unknown         The cause wasn't recorded";
 
 pub(super) const MAX_TTL: &str = "Steps, in this order:
-  1. Upgrade every process that uses the store, in every group, to 0.1.3 or
-     later.
-  2. Set max_ttl_seconds to the new value in every URL, including this
+  1. Set max_ttl_seconds to the new value in every URL, including this
      command's.
-  3. Run this command. Running processes pick up the new limit.
-  4. Raise the TTL of the work that needs it, for example with `exec --ttl`.
+  2. Run this command. Running processes pick up the new limit.
+  3. Raise the TTL of the work that needs it, for example with `exec --ttl`.
 
 Price:
   Every quarantine lasts max_ttl, even for work with a short TTL. A host that
   dies while it holds a lease blocks that work for the lease's TTL. You can't
-  lower max_ttl on a live store. Steps 2 and 3 extend the latest quarantine to
+  lower max_ttl on a live store. Steps 1 and 2 extend the latest quarantine to
   the new value, even if it has ended, so wait until that much time has passed
   since it began.
 
 Risk:
-  A process that missed step 1 or 2 is rejected by the store, and stops working.
-  This command refuses to run if it sees an older member in --group. It can't
-  see other groups, URLs or `exec --lock`, and it can't tell the version of most
-  programs that use the library.
+  A process that missed step 1 is rejected by the store, and stops working.
 
 Examples:
   coordinator store max-ttl 100s --backend \\
     'postgres://app@db/app?max_ttl_seconds=100'
-  coordinator store max-ttl 5m --group billing";
+  coordinator store max-ttl 5m";
 
 pub(super) const LOSSLESS: &str = "Risk:
   If the store does lose a write, two processes can hold the same lease. A
@@ -48,19 +43,15 @@ pub(super) const LOSSLESS: &str = "Risk:
   one that is cut off can't.
 
 Only turn this on if all of these are true:
-  1. Every process runs 0.1.3 or later. Older releases may not report a missing
-     write. This command warns about older members in --group, but it can't see
-     other groups or `exec --lock`, and it can't tell the version of most
-     programs that use the library.
-  2. The server flushes every commit to disk before it responds.
-  3. Any replica that can be promoted has every acknowledged write.
-  4. That replica's clock is less than 980 ms ahead of the primary's, or
+  1. The server flushes every commit to disk before it responds.
+  2. Any replica that can be promoted has every acknowledged write.
+  3. That replica's clock is less than 980 ms ahead of the primary's, or
      proportionally less if any TTL is below 10 s.
-  5. After restoring a backup or snapshot, you run `coordinator restored` before
+  4. After restoring a backup or snapshot, you run `coordinator restored` before
      any process connects.
 
 The promise is recorded in the store, so an emptied store forgets it. It doesn't shorten a quarantine \
-that has already started, or one that a release before 0.1.3 starts.
+that has already started.
 
 Examples:
   coordinator store lossless on && coordinator doctor --strict

@@ -2,6 +2,7 @@
 
 #[cfg(target_os = "linux")]
 mod availability;
+mod background;
 mod checkpoints;
 mod cron;
 mod deployment;
@@ -20,6 +21,7 @@ mod locks;
 mod parent;
 mod schedule_stores;
 mod scheduled_runs;
+mod selection;
 mod services;
 mod shell;
 mod signals;

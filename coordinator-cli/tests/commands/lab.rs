@@ -1,4 +1,4 @@
-//! Runs processes in a temporary home directory and waits for their output.
+//! Runs processes with a temporary home directory and store, and waits for their output.
 
 use std::io::{BufRead as _, BufReader, ErrorKind, Read, Write as _, pipe};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -13,6 +13,7 @@ use tempfile::TempDir;
 pub(crate) use crate::command::binary;
 
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);
+const STORE: &str = "lab.db";
 
 pub(crate) struct Lab(pub(crate) TempDir);
 
@@ -25,6 +26,10 @@ impl Lab {
         let mut command = Command::new(program);
         command.env_clear().env("PATH", std::env::var_os("PATH").unwrap());
         command.envs(["HOME", "TMPDIR"].map(|name| (name, self.0.path())));
+        command.env("COORDINATOR_URL", format!("sqlite:{}/{STORE}", self.0.path().display()));
+        command.env("COORDINATOR_GROUP", "default");
+        // Elsewhere, `cron` would require a time zone.
+        command.env("TZ", "UTC");
         command.current_dir(&self.0).stdin(Stdio::piped());
         command
     }
@@ -37,6 +42,14 @@ impl Lab {
             command.arg(word.replace('_', if word.contains(':') { "_" } else { " " }));
         }
         command
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_only_the_store_remains(&self) {
+        for entry in std::fs::read_dir(&self.0).unwrap() {
+            let name = entry.unwrap().file_name();
+            assert!(name.to_string_lossy().starts_with(STORE), "{}", name.display());
+        }
     }
 
     /// Creates an executable file. A child process writes it, because a descriptor that leaked into

@@ -54,6 +54,21 @@ fn seeded_positions_survive_an_export_and_reach_their_first_owners() {
 }
 
 #[test]
+fn an_export_with_a_byte_order_mark_can_be_imported_and_overwritten() {
+    let lab = Lab::new();
+    lab.expect(&format!("{OLD} migrate"), 0, "");
+    lab.expect(&format!("{OLD} export file"), 0, "has no keyspaces");
+    let path = lab.0.path().join("file");
+    let text = format!("\u{feff}{}", fs::read_to_string(&path).unwrap());
+    let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (store, bytes) in [("a.db", text.into_bytes()), ("b.db", utf16)] {
+        fs::write(&path, bytes).unwrap();
+        lab.expect(&format!("--backend sqlite:{store} import file"), 0, "imported");
+        lab.expect(&format!("{OLD} export file"), 0, "has no keyspaces");
+    }
+}
+
+#[test]
 fn a_truncated_or_newer_file_does_not_even_create_the_store() {
     let lab = Lab::new();
     lab.expect(&format!("{OLD} migrate"), 0, "");

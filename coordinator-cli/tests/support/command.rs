@@ -18,6 +18,7 @@ pub(crate) fn isolate(command: &mut Command, home: &Path, url: &str, group: &str
     command
         .env_clear()
         .env("HOME", home)
+        .env("TZ", "UTC")
         .env("COORDINATOR_URL", url)
         .env("COORDINATOR_GROUP", group)
         .stdin(Stdio::null())

@@ -132,24 +132,25 @@ fn log(_text: &str) {}
 
 /// Uses dense sharding, which recomputes the index and count on every membership change.
 async fn mail(node: Node) -> Result<(), RunError> {
-    node.run_dense("mailer", |shard| async move {
-        log(&format!("now shard {} of {}", shard.index(), shard.count()));
-        while shard.tick(Duration::from_secs(1)).await {
-            for user in users_with_mail().await? {
-                if shard.owns(user.to_be_bytes()) {
-                    send_mail(user).await?;
+    node.sharding("mailer")
+        .run_dense(|shard| async move {
+            log(&format!("now shard {} of {}", shard.index(), shard.count()));
+            while shard.tick(Duration::from_secs(1)).await {
+                for user in users_with_mail().await? {
+                    if shard.owns(user.to_be_bytes()) {
+                        send_mail(user).await?;
+                    }
                 }
             }
-        }
-        Ok(())
-    })
-    .await
+            Ok(())
+        })
+        .await
 }
 
 /// Runs one task per fixed shard, with graceful draining and fenced checkpoints.
 async fn run_orders(node: Node) -> Result<(), RunError> {
     let config = ShardConfig::new("orders", 256).drain_timeout(Duration::from_secs(20));
-    node.run_shards(config, orders).await
+    node.sharding(config).run(orders).await
 }
 
 async fn orders(shard: OwnedShard) -> WorkResult {

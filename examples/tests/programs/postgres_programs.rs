@@ -55,7 +55,7 @@ async fn scheduler(
 
 /// A projection that applies events, saves its position and checks the fence in one transaction.
 async fn run_balances(node: Node, pool: PgPool) -> Result<(), RunError> {
-    node.run_shards("balances", move |shard| balances(shard, pool.clone())).await
+    node.sharding("balances").run(move |shard| balances(shard, pool.clone())).await
 }
 
 async fn balances(shard: OwnedShard, pool: PgPool) -> WorkResult {

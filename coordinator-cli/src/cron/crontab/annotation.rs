@@ -17,13 +17,11 @@ pub(super) struct Annotation {
     pub(super) line: usize,
     pub(super) name: Option<String>,
     pub(super) settings: ScheduleOptions,
-    /// Whether a comment follows that makes 0.1.2 ignore the settings.
-    pub(super) was_ignored: bool,
 }
 
 impl Annotation {
     pub(super) fn new(line: usize, defaults: &ScheduleOptions) -> Self {
-        Self { line, name: None, was_ignored: false, settings: defaults.clone() }
+        Self { line, name: None, settings: defaults.clone() }
     }
 
     /// Applies `key=value` pairs, and returns an error for each invalid one.
@@ -84,7 +82,7 @@ impl Annotation {
                 let count = value.parse().ok().filter(|count| (1..=250).contains(count));
                 settings.keep_runs = Some(count.context("expected a number from 1 to 250")?);
             }
-            Some(Value::TimeZone) => settings.time_zone = time_zone(value)?,
+            Some(Value::TimeZone) => settings.time_zone = Some(time_zone(value)?),
             // `take_description` has already removed a valid description.
             Some(Value::Description) | None => bail!(
                 "expected KEY=VALUE, where KEY is {}; put a description in quotes",

@@ -16,8 +16,6 @@ const WEEKDAYS: [&str; 7] =
 pub(super) enum Line<'a> {
     Blank,
     Comment,
-    /// A comment that 0.1.2 mistakes for a disabled job, such as `@ops owns this job`.
-    Prose,
     /// A job that is commented out.
     Disabled {
         time: String,
@@ -46,10 +44,6 @@ impl<'a> Line<'a> {
         if let Some(comment) = text.strip_prefix('#') {
             return Ok(Self::comment(comment));
         }
-        ensure!(
-            !text.contains(char::REPLACEMENT_CHARACTER),
-            "the line is not valid UTF-8; save the file as UTF-8"
-        );
         if starts_with_time(text) { Self::job(text) } else { Self::variable(text) }
     }
 
@@ -59,13 +53,12 @@ impl<'a> Line<'a> {
             Some(settings) => Self::Annotation(settings),
             None if resembles_annotation(uncommented) => Self::NearMiss,
             None => match Self::job(uncommented) {
-                Ok(Self::Job { command, .. }) if is_remark(command) => Self::Prose,
-                Ok(Self::Job { fields, command }) => {
+                Ok(Self::Job { fields, command }) if !is_remark(command) => {
                     let time = time_of(&fields);
                     if Calendar::new(&time, "UTC").is_ok() {
                         Self::Disabled { time, command }
                     } else {
-                        Self::Prose
+                        Self::Comment
                     }
                 }
                 _ => Self::Comment,

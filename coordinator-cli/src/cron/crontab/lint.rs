@@ -1,21 +1,15 @@
 //! Warnings about valid lines that probably don't do what the author intended.
 
-use jiff::Timestamp;
-use jiff::tz::{Offset, TimeZone};
-
 use super::line::{Line, resembles_annotation, split_word};
 use crate::cron::detachment::ignores_a_status;
 use crate::cron::job::Job;
-
-pub(super) const SIX_FIELDS: &str = "the first of six time fields is read as seconds, whereas \
-    supercronic reads the last as a year; add a seventh field, `*`, to make this explicit";
+use crate::cron::variables::Variables;
 
 pub(super) fn variable(name: &str, value: &str) -> Option<String> {
     let has_reference = value.starts_with("~/")
         || ["$PATH", "$HOME", "${", "$("].iter().any(|reference| value.contains(reference));
     Some(match name {
         _ if value.is_empty() => return None,
-        "MAILTO" => "MAILTO has no effect; use --on-failure to be told of failed runs".into(),
         "RANDOM_DELAY" => "RANDOM_DELAY has no effect; use --jitter instead".into(),
         _ if precedes_job(value) => {
             format!("this line only sets {name}; put the job on its own line")
@@ -47,16 +41,11 @@ pub(super) fn days(fields: &[&str]) -> Option<String> {
     })
 }
 
-/// Checks a job whose time zone was not set explicitly.
-pub(super) fn default_zone(job: &Job) -> Option<&'static str> {
-    match job.variables.get("TZ") {
-        Some(zone) => (!zone.ends_with("UTC")).then_some(
-            "times are in UTC because TZ only affects the commands; set CRON_TZ to choose a time zone",
-        ),
-        None => (TimeZone::system().to_offset(Timestamp::now()) != Offset::UTC).then_some(
-            "times are in UTC, not this machine's local time; set CRON_TZ to choose a time zone",
-        ),
-    }
+/// Checks a calendar job that has no time zone, on a machine that is in UTC.
+pub(super) fn default_zone(variables: &Variables) -> Option<&'static str> {
+    variables.get("TZ").filter(|zone| !zone.ends_with("UTC")).map(|_| {
+        "times are in UTC because TZ only affects the commands; set CRON_TZ to choose a time zone"
+    })
 }
 
 pub(super) fn command(job: &Job) -> Option<String> {

@@ -5,18 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Result, anyhow, ensure};
 use coordinator_core::with_causes;
 use coordinator_node::Calendar;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 use super::annotation::{Annotation, time_zone};
 use super::line::{Line, time_of};
-use super::lint;
 use super::users::Users;
+use super::{differences, lint};
 use crate::cron::command::Command;
 use crate::cron::job::Job;
 use crate::cron::variables::Variables;
 use crate::exec::ScheduleOptions;
 
-const NAME_ADVICE: &str =
-    "add `# coordinator: name=NAME` above the newer line to make it a separate job";
+const NAME_ADVICE: &str = "give the newer line another name to make it a separate job";
 const NEAR_MISS: &str = "this comment is ignored; to apply it to the next job, start it with \
     exactly `# coordinator:`";
 const ABOVE_DISABLED: &str = "these settings are ignored because the next job is commented out; \
@@ -43,10 +44,16 @@ pub(super) enum Severity {
     Warning,
 }
 
-pub(super) fn parse(text: &str, defaults: &ScheduleOptions, has_user_column: bool) -> Crontab {
+pub(super) fn parse(
+    text: &str,
+    defaults: &ScheduleOptions,
+    has_user_column: bool,
+    local_zone: &TimeZone,
+) -> Crontab {
     let mut parser = Parser {
         defaults,
         has_user_column,
+        local_zone,
         users: Users::load(),
         line: 0,
         variables: Variables::default(),
@@ -56,7 +63,7 @@ pub(super) fn parse(text: &str, defaults: &ScheduleOptions, has_user_column: boo
         pending_warnings: Vec::new(),
         jobs: BTreeMap::new(),
         diagnostics: BTreeSet::new(),
-        warned_once: BTreeSet::new(),
+        has_reported_zone: false,
     };
     for line in text.lines() {
         parser.line += 1;
@@ -74,6 +81,7 @@ pub(super) fn parse(text: &str, defaults: &ScheduleOptions, has_user_column: boo
 struct Parser<'a> {
     defaults: &'a ScheduleOptions,
     has_user_column: bool,
+    local_zone: &'a TimeZone,
     users: Users,
     line: usize,
     variables: Variables,
@@ -86,7 +94,8 @@ struct Parser<'a> {
     pending_warnings: Vec<(usize, &'static str)>,
     jobs: BTreeMap<String, Job>,
     diagnostics: BTreeSet<Diagnostic>,
-    warned_once: BTreeSet<String>,
+    /// One `CRON_TZ` line fixes every job, so only the first is reported.
+    has_reported_zone: bool,
 }
 
 /// A commented-out job, and the settings above it.
@@ -106,11 +115,6 @@ impl Parser<'_> {
                 self.disabled = None;
             }
             Line::NearMiss => self.pending_warnings.push((self.line, NEAR_MISS)),
-            Line::Prose => {
-                if let Some(annotation) = &mut self.annotation {
-                    annotation.was_ignored = true;
-                }
-            }
             Line::Disabled { time, command } => {
                 if let Some(annotation) = self.annotation.take() {
                     self.disabled = Some(DisabledJob { annotation, time, command: command.into() });
@@ -128,7 +132,7 @@ impl Parser<'_> {
                 self.set_variable(name, value)?;
             }
             Line::Job { fields, command } => {
-                let disabled_name = self.adopt_disabled(&time_of(&fields), command);
+                let settings_line = self.adopt_disabled(&time_of(&fields), command);
                 for (line, message) in self.pending_warnings.drain(..) {
                     self.diagnostics.insert(Diagnostic {
                         line,
@@ -136,7 +140,7 @@ impl Parser<'_> {
                         message: message.into(),
                     });
                 }
-                let job = self.job(&fields, command, disabled_name)?;
+                let job = self.job(&fields, command, settings_line.unwrap_or(self.line))?;
                 self.lint(&job)?;
                 self.add(job)?;
             }
@@ -145,9 +149,9 @@ impl Parser<'_> {
     }
 
     /// Applies a commented-out job's settings if that is an old version of this job. Any other job
-    /// must not inherit its name, which is returned instead.
-    fn adopt_disabled(&mut self, time: &str, command: &str) -> Option<String> {
-        let DisabledJob { mut annotation, time: old_time, command: old_command } =
+    /// must not inherit its name. Returns the line of the settings if they were applied.
+    fn adopt_disabled(&mut self, time: &str, command: &str) -> Option<usize> {
+        let DisabledJob { annotation, time: old_time, command: old_command } =
             self.disabled.take()?;
         let is_same_job = match (self.command(&old_command), self.command(command)) {
             (Ok(old), Ok(new)) => {
@@ -164,12 +168,10 @@ impl Parser<'_> {
         }
         if is_same_job && !has_own_annotation {
             self.pending_warnings.push((annotation.line, ADOPTED));
-            annotation.was_ignored = true;
-            self.annotation = Some(annotation);
-            return None;
+            return Some(self.annotation.insert(annotation).line);
         }
         self.pending_warnings.push((annotation.line, ABOVE_DISABLED));
-        annotation.name
+        None
     }
 
     fn set_variable(&mut self, name: &str, value: &str) -> Result<()> {
@@ -180,40 +182,60 @@ impl Parser<'_> {
             self.zone = if value.is_empty() { None } else { Some(time_zone(value)?) };
         }
         self.variables.set(name, value);
-        Ok(())
+        differences::check_variable(name, value, self.defaults)
     }
 
-    fn job(
-        &mut self,
-        fields: &[&str],
-        command: &str,
-        disabled_name: Option<String>,
-    ) -> Result<Job> {
-        let Annotation { line, name, settings, was_ignored } = self.take_annotation();
+    /// Builds a job. If it has no name, the error asks for one above `name_line`.
+    fn job(&mut self, fields: &[&str], command: &str, name_line: usize) -> Result<Job> {
+        let Annotation { line, name, mut settings } = self.take_annotation();
         if let Err(error) = settings.check() {
             // Settings have the same names as the flags, without the dashes.
             self.fail(line, &anyhow!(error.to_string().replace("--", "")));
         }
         let time = time_of(fields);
-        Calendar::new(&time, &settings.time_zone)?;
-        if let [_, _, _, _, _, "*"] = fields {
-            self.warn_once(lint::SIX_FIELDS);
+        Calendar::new(&time, settings.zone())?;
+        if let Err(error) = differences::check_fields(fields) {
+            self.fail(self.line, &error);
         }
+        if settings.time_zone.is_none() && !fields[0].eq_ignore_ascii_case("@every") {
+            self.check_default_zone();
+        }
+        // Lines that share a name must have equal settings, however they got their zone.
+        settings.time_zone = Some(settings.zone().to_owned());
         if let Some(warning) = lint::days(fields) {
             self.warn(warning);
         }
         let command = self.command(command)?;
+        let name = name.unwrap_or_else(|| {
+            let name = command.fingerprint();
+            let error = anyhow!(
+                "this job needs a name; to keep any history that it has, add this line above it: \
+                 # coordinator: name={name}"
+            );
+            self.fail(name_line, &error);
+            name
+        });
         Ok(Job {
-            has_name: name.is_some(),
-            was_misnamed: was_ignored && name.is_some(),
-            disabled_name,
-            name: name.unwrap_or_else(|| command.default_name()),
+            name,
             lines: vec![self.line],
             times: [time].into(),
             command,
             variables: self.variables.clone(),
             settings,
         })
+    }
+
+    fn check_default_zone(&mut self) {
+        if self.has_reported_zone {
+            return;
+        }
+        if let Err(error) = differences::check_local_zone(self.local_zone, Timestamp::now()) {
+            self.fail(self.line, &error);
+            self.has_reported_zone = true;
+        } else if let Some(warning) = lint::default_zone(&self.variables) {
+            self.warn(warning.into());
+            self.has_reported_zone = true;
+        }
     }
 
     fn command(&self, text: &str) -> Result<Command> {
@@ -246,19 +268,10 @@ impl Parser<'_> {
         if let Some(warning) = lint::command(job) {
             self.warn(warning);
         }
-        if self.zone.is_none()
-            && job.settings.time_zone == "UTC"
-            && let Some(warning) = lint::default_zone(job)
-        {
-            self.warn_once(warning);
-        }
         Ok(())
     }
 
     /// Adds a job, or adds its time to the job with the same name.
-    ///
-    /// Disambiguating with a suffix would rename the existing job when a second line is added.
-    /// During a rolling deploy, it would then run under both names.
     fn add(&mut self, job: Job) -> Result<()> {
         let Some(existing) = self.jobs.get_mut(&job.name) else {
             self.jobs.insert(job.name.clone(), job);
@@ -273,13 +286,13 @@ impl Parser<'_> {
         );
         ensure!(
             existing.variables == job.variables && existing.settings == job.settings,
-            "line {line} has the same command with different variables or settings; {NAME_ADVICE}"
+            "line {line} has the same name with different variables or settings; {NAME_ADVICE}"
         );
 
         let is_duplicate = job.times.is_subset(&existing.times);
         existing.lines.extend(job.lines);
         existing.times.extend(job.times);
-        Calendar::new(&existing.expression(), &existing.settings.time_zone)?;
+        Calendar::new(&existing.expression(), existing.settings.zone())?;
         if is_duplicate {
             self.warn(format!(
                 "this repeats the job on line {line}, which only runs once; {NAME_ADVICE}"
@@ -291,8 +304,8 @@ impl Parser<'_> {
     fn take_annotation(&mut self) -> Annotation {
         self.annotation.take().unwrap_or_else(|| {
             let mut annotation = Annotation::new(self.line, self.defaults);
-            if let Some(zone) = &self.zone {
-                annotation.settings.time_zone.clone_from(zone);
+            if self.zone.is_some() {
+                annotation.settings.time_zone.clone_from(&self.zone);
             }
             annotation
         })
@@ -319,11 +332,5 @@ impl Parser<'_> {
             severity: Severity::Warning,
             message,
         });
-    }
-
-    fn warn_once(&mut self, message: &str) {
-        if self.warned_once.insert(message.into()) {
-            self.warn(message.into());
-        }
     }
 }

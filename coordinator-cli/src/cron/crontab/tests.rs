@@ -2,14 +2,25 @@
 
 use std::time::Duration;
 
-use super::parser::{Diagnostic, Severity, parse};
+use jiff::tz::TimeZone;
+
+use super::differences::check_local_zone;
+use super::parser::{Crontab, Diagnostic, Severity, parse};
 use crate::cron::job::Job;
 use crate::encoding::decode;
 use crate::exec::ScheduleOptions;
 
+const NO_NAME: &str = "this job needs a name";
+
+fn parse_in_utc(text: &str) -> Crontab {
+    parse(text, &ScheduleOptions::default(), false, &TimeZone::UTC)
+}
+
+/// Omits missing names, so that the tests of other syntax don't need any.
 fn messages(text: &str, severity: Severity) -> String {
-    let all = parse(text, &ScheduleOptions::default(), false).diagnostics;
-    let matching = all.iter().filter(|diagnostic| diagnostic.severity == severity);
+    let all = parse_in_utc(text).diagnostics;
+    let matching =
+        all.iter().filter(|it| it.severity == severity && !it.message.starts_with(NO_NAME));
     let lines: Vec<_> =
         matching.map(|Diagnostic { line, message, .. }| format!("{line}: {message}")).collect();
     lines.join("\n")
@@ -18,7 +29,7 @@ fn messages(text: &str, severity: Severity) -> String {
 #[track_caller]
 fn jobs(text: &str) -> Vec<Job> {
     assert_eq!(messages(text, Severity::Error), "", "{text}");
-    parse(text, &ScheduleOptions::default(), false).jobs
+    parse_in_utc(text).jobs
 }
 
 #[test]
@@ -48,7 +59,7 @@ fn variables_apply_to_later_lines() {
     assert!(jobs[0].variables.all().is_empty());
     let values = ["A", "B", "C", "D"].map(|name| jobs[1].variables.get(name).unwrap());
     assert_eq!(values, ["b c", " d ", "", "it's=$A"]);
-    let zones = [0, 1, 2].map(|at| &jobs[at].settings.time_zone);
+    let zones = [0, 1, 2].map(|at| jobs[at].settings.zone());
     assert_eq!(zones, ["UTC", "Asia/Tokyo", "UTC"]);
 }
 
@@ -56,14 +67,12 @@ fn variables_apply_to_later_lines() {
 fn encodings_and_line_endings_do_not_change_jobs() {
     let text = "# comment\nA=b\n@daily echo é\n";
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-    let files: [Vec<u8>; 7] = [
+    let files: [Vec<u8>; 5] = [
         text.trim_end().into(),
         text.replace('\n', "\r").into(),
         windows.clone().into(),
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        [b"# caf\xe9 ", text.as_bytes()].concat(),
     ];
     for file in files {
         let decoded = jobs(&decode(&file).unwrap());
@@ -72,24 +81,65 @@ fn encodings_and_line_endings_do_not_change_jobs() {
 }
 
 #[test]
-fn editing_times_variables_or_other_lines_never_renames_a_job() {
-    let name = &jobs("0 3 * * * dump a")[0].name;
-    for text in [
-        "@daily dump b\n0 3 * * * dump a",
-        "0 4 * * * dump a",
-        "PATH=/bin\nCRON_TZ=Asia/Tokyo\n# coordinator: retries=1\n0 3 * * * dump a",
-        "0 1 * * * dump a\n0 3 * * * dump a",
-        "# coordinator: name=new\n0 3 * * * dump a\nA=b\n0 3 * * * dump a",
+fn malformed_text_is_rejected_instead_of_replaced() {
+    for (file, problem) in [
+        (&b"A=b\r\n@daily caf\xe9"[..], "line 2 is not valid UTF-8"),
+        (b"# coordinator: description=caf\xe9\n@daily a", "line 1 is not valid UTF-8"),
+        (b"\xff\xfe#\0\n\0\x00\xd8a\0", "line 2 is not valid UTF-16LE"),
+        (b"\xfe\xff\0#\0", "line 1 is not valid UTF-16BE"),
+        (b"#\0\n\0", "UTF-16 with a byte order mark"),
     ] {
-        assert_eq!(&jobs(text).pop().unwrap().name, name, "{text}");
+        let error = decode(file).unwrap_err().to_string();
+        assert!(error.contains(problem), "{error}");
     }
 }
 
 #[test]
-fn lines_with_the_same_command_form_one_job_in_any_order() {
-    for text in ["0 1 * * * a\n5 3 * * * a", "5 3 * * * a\n0 1 * * * a"] {
-        let times: Vec<_> = jobs(text).iter().map(Job::expression).collect();
+fn a_missing_name_is_reported_where_adding_it_keeps_the_settings() {
+    for (text, expected) in [
+        ("@daily ./sync.sh\n@weekly ./sync.sh", &[1, 2][..]),
+        ("# coordinator: name=a\n@daily ./sync.sh\n@weekly ./sync.sh", &[3]),
+        ("# coordinator: retries=1\n@daily ./sync.sh", &[2]),
+        ("# coordinator: retries=1\n# @hourly ./sync.sh\n@daily ./sync.sh", &[1]),
+        ("# coordinator: name=a\n# @daily other\n@daily ./sync.sh", &[3]),
+        ("* * * * * * ./sync.sh", &[1]),
+    ] {
+        let Crontab { jobs: before, mut diagnostics } = parse_in_utc(text);
+        diagnostics.retain(|it| it.message.starts_with(NO_NAME));
+        assert_eq!(diagnostics.iter().map(|it| it.line).collect::<Vec<_>>(), expected, "{text}");
+
+        let mut lines: Vec<_> = text.lines().collect();
+        for Diagnostic { line, message, .. } in diagnostics.iter().rev() {
+            let (_, addition) = message.split_once("above it: ").unwrap();
+            assert_eq!(addition, "# coordinator: name=sync.sh-ffe900b3");
+            lines.insert(line - 1, addition);
+        }
+        let after = parse_in_utc(&lines.join("\n"));
+        assert!(after.diagnostics.iter().all(|it| !it.message.starts_with(NO_NAME)), "{text}");
+        assert_eq!(before.len(), after.jobs.len());
+        for (old, new) in before.iter().zip(&after.jobs) {
+            assert!(old.name == new.name && old.is_equivalent(new), "{text}");
+        }
+    }
+}
+
+#[test]
+fn lines_with_the_same_name_and_command_form_one_job_in_any_order() {
+    let first = "# coordinator: name=a\n0 1 * * * a";
+    let second = "# coordinator: name=a time-zone=UTC\n5 3 * * * a";
+    for lines in [[first, second], [second, first]] {
+        let times: Vec<_> = jobs(&lines.join("\n")).iter().map(Job::expression).collect();
         assert_eq!(times, ["0 1 * * *; 5 3 * * *"]);
+    }
+}
+
+#[test]
+fn a_zone_that_is_only_in_utc_for_part_of_the_year_is_rejected_in_every_season() {
+    for now in ["2027-01-15T00:00Z", "2027-07-15T00:00Z"] {
+        let is_accepted =
+            |name| check_local_zone(&TimeZone::get(name).unwrap(), now.parse().unwrap()).is_ok();
+        assert!(["UTC", "Etc/GMT", "Atlantic/Reykjavik"].into_iter().all(is_accepted));
+        assert!(!["Europe/London", "Atlantic/Azores", "Asia/Tokyo"].into_iter().any(is_accepted));
     }
 }
 
@@ -102,9 +152,9 @@ fn annotations_override_the_flags_for_one_job() {
         # coordinator: keep-output description = \"Bob's #1 job, a=b\" tag-output leave-daemons\n\
         # 3 copies are kept for 1 week\n@daily a\n\
         # coordinator: name=disabled retries=5\n# 0 3 * * * b\n@daily c";
-    let jobs = parse(text, &defaults, false).jobs;
+    let jobs = parse(text, &defaults, false, &TimeZone::UTC).jobs;
     let expected = ScheduleOptions {
-        time_zone: "Asia/Tokyo".into(),
+        time_zone: Some("Asia/Tokyo".into()),
         skip_after: seconds(86_400),
         timeout: None,
         retries: 2,
@@ -120,7 +170,8 @@ fn annotations_override_the_flags_for_one_job() {
         leave_daemons: true,
     };
     assert_eq!((&*jobs[0].name, &jobs[0].settings), ("first", &expected));
-    assert_eq!((&jobs[1].name[..2], &jobs[1].settings), ("c-", &defaults));
+    let in_utc = ScheduleOptions { time_zone: Some("UTC".into()), ..defaults };
+    assert_eq!((&jobs[1].name[..2], &jobs[1].settings), ("c-", &in_utc));
 }
 
 #[test]
@@ -138,7 +189,7 @@ fn prose_or_an_old_line_between_an_annotation_and_its_job_changes_nothing() {
         "@daily timeout 1h a",
     ] {
         let jobs = jobs(&format!("# coordinator: name=nightly\n# {comment}\n@daily a"));
-        assert_eq!((&*jobs[0].name, jobs[0].was_misnamed), ("nightly", true), "{comment}");
+        assert_eq!(jobs[0].name, "nightly", "{comment}");
     }
 }
 
@@ -159,11 +210,12 @@ fn errors_name_the_line_without_quoting_secrets() {
         ("0 3 * * *", "1: expected a command"),
         ("0 3 * * * 2030 a", "1: schedules can't"),
         ("0 0 3 * * * 2030 a", "1: schedules can't"),
+        ("0 3 * * * * a secret", "1: six time fields"),
+        ("MAILTO=secret", "1: `coordinator cron` sends no mail"),
         ("0 3 * * * -n a", "1: cron options"),
         ("@daily a \\", "1: a command can't continue"),
         ("@reboot a", "1: @reboot is not supported"),
         ("@daily root a secret", "1: `root` looks like the user column"),
-        ("@daily caf\u{fffd}", "1: the line is not valid UTF-8"),
         ("export A=secret", "1: crontabs don't use"),
         ("A='secret", "1: a quoted value"),
         ("secret", "1: expected a job"),
@@ -172,7 +224,7 @@ fn errors_name_the_line_without_quoting_secrets() {
         ("# coordinator: skip-after=1ms\n@daily a", "1: skip-after"),
         ("# coordinator: name=a\n\n@daily a", "1: a `# coordinator:`"),
         ("@daily a # coordinator: name=a", "1: move the"),
-        ("@daily a\nA=secret\n@daily a", "3: line 1 has the same command"),
+        ("@daily a\nA=secret\n@daily a", "3: line 1 has the same name"),
         ("#coordinator:name=a\n@daily a\n#coordinator:name=a\n@daily b", "4: the job on line 2"),
     ] {
         let errors = messages(text, Severity::Error);
@@ -184,13 +236,12 @@ fn errors_name_the_line_without_quoting_secrets() {
 #[test]
 fn warns_about_likely_mistakes() {
     for (text, part) in [
-        ("MAILTO=ops", "MAILTO has no effect"),
+        ("RANDOM_DELAY=5", "RANDOM_DELAY has no effect"),
         ("A=1 0 3 * * * true", "only sets A"),
         ("PATH=$PATH:/opt", "not expanded"),
         ("TZ=Asia/Tokyo\n@daily true", "TZ only affects the commands"),
         ("@daily echo $(date +%F)", "`%` ends the command"),
         ("@daily printf '%s' a", "`%` ends the command"),
-        ("0 3 * * * * true", "read as seconds"),
         ("PATH=/bin\n@daily no-such-user /bin/sh", "pass --system"),
         ("@daily true\n@daily true", "only runs once"),
         ("@daily true &>/dev/null", "write `>FILE 2>&1`"),
@@ -222,7 +273,7 @@ fn warns_about_likely_mistakes() {
 #[test]
 fn a_system_crontab_may_only_name_the_current_user() {
     let text = "@daily root true\n@daily no-such-user false";
-    let jobs = parse(text, &ScheduleOptions::default(), true).jobs;
+    let jobs = parse(text, &ScheduleOptions::default(), true, &TimeZone::UTC).jobs;
     let scripts: String = jobs.into_iter().map(|job| job.command.script).collect();
     let is_root = rustix::process::geteuid().is_root();
     assert_eq!(scripts, if is_root { "true" } else { "" });

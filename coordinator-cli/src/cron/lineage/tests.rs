@@ -3,12 +3,22 @@
 use super::*;
 use crate::cron::crontab::jobs_in;
 
-fn load(previous: &Version, text: &str) -> Version {
-    previous.reload(Path::new("crontab"), jobs_in(text))
+/// Parses jobs such as `name @daily command`, which are separated by semicolons.
+fn jobs(list: &str) -> Vec<Job> {
+    let lines = list.split("; ").map(|job| job.replacen(' ', "\n", 1));
+    jobs_in(&lines.map(|job| format!("# coordinator: name={job}")).collect::<Vec<_>>().join("\n"))
 }
 
-fn restart(text: &str) -> Version {
-    load(&Version::default(), text)
+fn load(previous: &Version, list: &str) -> Version {
+    previous.reload(Path::new("crontab"), jobs(list))
+}
+
+fn restart(list: &str) -> Version {
+    load(&Version::default(), list)
+}
+
+fn restart_elsewhere(list: &str) -> Version {
+    Version::default().reload(Path::new("other"), jobs(list))
 }
 
 fn origins_of(version: &Version) -> Origins {
@@ -16,127 +26,77 @@ fn origins_of(version: &Version) -> Origins {
     jobs.map(|job| (job.name.clone(), version.origin(job))).collect()
 }
 
-/// Returns the line of each new job that has a predecessor, and that job's line in `old`.
-fn pairs(
-    old: &Version,
-    new: &Version,
-    origins: &Origins,
-    paused_line: usize,
-) -> Vec<(usize, usize)> {
-    let paused = old.jobs.values().filter(|it| it.lines[0] == paused_line);
-    let paused = paused.map(|it| it.name.clone()).collect();
-    let added = new.jobs.values().filter(|it| !origins.contains_key(&it.name));
-    let found = new.predecessors(&added.collect::<Vec<_>>(), origins, &paused, &BTreeSet::new());
-    let lines =
-        (found.iter()).map(|(name, it)| (new.jobs[name].lines[0], old.jobs[&it.name].lines[0]));
-    lines.collect::<BTreeSet<_>>().into_iter().collect()
+/// Lists the renames as `old>new`.
+fn renames(new: &Version, origins: &Origins) -> String {
+    let is_new = |job: &&Job| Status::of(&job.name, origins) != Status::Active;
+    let added: Vec<_> = new.jobs.values().filter(is_new).collect();
+    let found = new.predecessors(&added, origins);
+    found.iter().map(|(name, old)| format!("{}>{name}", old.name)).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn a_stale_member_waits_without_a_time_limit_only_if_the_replacement_was_certain() {
-    let (old, new) = (restart("@daily a 1"), restart("@daily a 2"));
-    let [job, successor] = [&old, &new].map(|it| it.jobs.values().next().unwrap());
-    for is_certain in [false, true] {
-        let mut origins = origins_of(&new);
-        let replaced = Origin {
-            retired: Some(jiff::Timestamp::UNIX_EPOCH),
-            successor: Some((successor.name.clone(), new.id.clone())),
-            is_certain,
-            ..old.origin(job)
-        };
-        origins.insert(job.name.clone(), replaced);
-        let found =
-            &old.predecessors(&[job], &origins, &BTreeSet::new(), &BTreeSet::new())[&job.name];
-        assert_eq!((&found.name, found.is_certain), (&successor.name, is_certain));
-    }
-}
-
-#[test]
-fn ordinary_edits_are_recognized_after_a_reload_and_after_a_restart() {
+fn only_a_job_with_the_same_command_is_a_predecessor() {
     for (before, after, expected) in [
-        ("@daily ./a 1", "#\n@daily timeout 5m ./a 1", &[(2, 1)][..]),
-        ("@daily a 1\n@daily z", "@hourly a 2\n@daily z", &[(1, 1)]),
-        ("@daily a\n@daily z", "#\n@daily b\n@daily z", &[(2, 1)]),
-        ("@daily a x 1\n@daily a y 1", "#\n@daily a x 2\n@daily a y 2", &[(2, 1), (3, 2)]),
-        ("#coordinator:name=a\n@daily a", "#coordinator:name=b\n@daily a", &[(2, 2)]),
-        ("#coordinator:name=a\n@daily a", "@daily a", &[(1, 2)]),
-        ("#coordinator:name=a\n@daily a 1", "#coordinator:name=b\n@hourly a 2", &[]),
-        (
-            "#coordinator:name=a\n@daily a 1",
-            "#coordinator:name=a\n#@daily a 1\n@hourly a 2",
-            &[(3, 2)],
-        ),
-        ("@daily a", "@hourly b", &[]),
+        ("a @daily x 1", "b @hourly x  1 # note", "a>b"),
+        ("a @daily x; b @daily y", "c @daily y; d @daily x", "b>c a>d"),
+        ("b @daily x; a @hourly x", "c @daily x; d @hourly x", "b>c a>d"),
+        ("a @daily x; a @hourly x", "b @daily x; c @hourly x", "a>b a>c"),
+        ("a @daily x", "a @daily x; b @daily x", ""),
+        ("a @daily x 1", "b @daily x 2", ""),
+        ("a @daily x 1; z @daily z", "b @daily timeout 5m x 1; z @daily z", ""),
+        ("sync.sh-ffe900b3 @daily ./sync.sh", "b @daily ./sync.sh --all", ""),
     ] {
         let old = restart(before);
         for new in [load(&old, after), restart(after)] {
-            assert_eq!(pairs(&old, &new, &origins_of(&old), 0), expected, "{after}");
+            assert_eq!(renames(&new, &origins_of(&old)), expected, "{after}");
         }
     }
 }
 
 #[test]
-fn a_reload_pairs_reordered_jobs_and_a_restart_errs_toward_the_paused_one() {
-    let old = restart("@daily a users 1\n@daily a logs 1");
-    let (origins, text) = (origins_of(&old), "@daily a new 2\n@daily a logs 2\n@daily a users 2");
-    assert_eq!(pairs(&old, &load(&old, text), &origins, 1), [(2, 2), (3, 1)]);
-    assert_eq!(pairs(&old, &restart(text), &origins, 1), [(1, 1), (2, 1), (3, 1)]);
+fn a_job_in_an_unrelated_crontab_is_only_replaced_if_it_is_named_after_its_command() {
+    for (before, after, expected) in [
+        ("a @daily x", "b @daily x", ""),
+        ("a @daily x; z @daily z", "b @daily x; z @daily z", "a>b"),
+        ("sync.sh-ffe900b3 @daily ./sync.sh", "b @daily ./sync.sh", "sync.sh-ffe900b3>b"),
+    ] {
+        let origins = origins_of(&restart(before));
+        assert_eq!(renames(&restart_elsewhere(after), &origins), expected, "{after}");
+    }
 }
 
 #[test]
-fn a_member_that_starts_during_the_switch_finds_the_predecessor() {
-    let [old, new] = ["@daily a 1", "@daily a 2"].map(restart);
+fn members_that_start_during_or_after_the_switch_follow_the_stored_link() {
+    // Version 0.1.7 also linked jobs with different commands.
+    let [old, new] = ["a @daily x 1", "b @daily x 2"].map(restart);
     let mut origins = origins_of(&old);
-    let origin = origins.values_mut().next().unwrap();
+    let origin = origins.get_mut("a").unwrap();
     origin.retired = Some(jiff::Timestamp::UNIX_EPOCH);
-    origin.successor = Some((new.jobs.keys().next().unwrap().clone(), new.id.clone()));
-    assert_eq!(pairs(&old, &new, &origins, 0), [(1, 1)]);
+    origin.successor = Some(("b".into(), new.id.clone()));
+    assert_eq!(renames(&new, &origins), "a>b");
+    origins.extend(origins_of(&new));
+    assert_eq!(renames(&old, &origins), "b>a");
 }
 
 #[test]
-fn a_second_edit_waits_for_the_job_that_the_first_one_was_waiting_for() {
-    let first = restart("@daily a 1");
-    let third = load(&load(&first, "@daily a 2"), "@daily a 3");
-    assert_eq!(pairs(&first, &third, &origins_of(&first), 0), [(1, 1)]);
+fn a_second_rename_waits_for_the_job_that_the_first_one_was_waiting_for() {
+    let first = restart("a @daily x");
+    let third = load(&load(&first, "b @daily x"), "c @daily x");
+    assert_eq!(renames(&third, &origins_of(&first)), "a>c");
 }
 
 #[test]
 fn jobs_that_shared_a_file_do_not_replace_each_other() {
-    let first = restart("@daily a 1");
-    let third = load(&load(&first, "@daily a 1\n@daily a 2"), "@daily a 2");
-    assert_eq!(pairs(&first, &third, &origins_of(&first), 0), []);
-}
-
-#[test]
-fn a_job_that_left_in_an_earlier_edit_is_only_replaced_while_a_member_has_it() {
-    let [first, second] = ["@daily sync acme", "@hourly other"].map(restart);
-    let mut origins = [&first, &second].into_iter().flat_map(origins_of).collect();
-    second.mark_left(&mut origins, &BTreeMap::new(), &BTreeSet::new());
-    let text = "@hourly other\n@daily sync gamma";
-    for third in [load(&second, text), restart(text)] {
-        assert_eq!(pairs(&first, &third, &origins, 1), []);
-        let gamma = third.jobs.values().find(|it| it.lines == [2]).unwrap();
-        let in_use = [first.id.clone()].into();
-        let found = third.predecessors(&[gamma], &origins, &BTreeSet::new(), &in_use);
-        assert_eq!(found.len(), 1);
-    }
+    let first = restart("a @daily x");
+    let third = load(&load(&first, "a @daily x; b @daily x"), "b @daily x");
+    assert_eq!(renames(&third, &origins_of(&first)), "");
 }
 
 #[test]
 fn a_crontab_at_another_path_does_not_delete_jobs_although_it_shares_one() {
-    let origins = origins_of(&restart("@daily shared\n@daily backup"));
-    let web = Version::default().reload(Path::new("web"), jobs_in("@daily shared"));
-    assert!(web.deleted(&origins).is_empty());
-    assert_eq!(restart("@daily shared").deleted(&origins).len(), 1);
-}
-
-#[test]
-fn a_thousand_jobs_that_are_edited_together_keep_their_order() {
-    let text =
-        |days| (1..=1_000).map(|it| format!("@daily a {it} {days}")).collect::<Vec<_>>().join("\n");
-    let old = restart(&text(30));
-    let expected: Vec<_> = (1..=1_000).map(|line| (line, line)).collect();
-    for new in [load(&old, &text(60)), restart(&text(60))] {
-        assert_eq!(pairs(&old, &new, &origins_of(&old), 0), expected);
-    }
+    let mut origins = origins_of(&restart("shared @daily x; backup @daily y"));
+    assert!(restart_elsewhere("shared @daily x").deleted(&origins).is_empty());
+    assert_eq!(restart("shared @daily x").deleted(&origins), ["backup"].into());
+    origins.get_mut("backup").unwrap().path.insert(0, LEFT);
+    assert_eq!(restart("shared @daily x").deleted(&origins), ["backup"].into());
 }

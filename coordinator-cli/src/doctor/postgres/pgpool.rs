@@ -4,19 +4,10 @@ use coordinator_node::postgres::NetworkPath;
 
 use crate::doctor::report::Report;
 
-pub(super) fn examine(report: &mut Report, version: &str, path: NetworkPath, application: &str) {
+pub(super) fn examine(report: &mut Report, version: &str, path: NetworkPath) {
     report
         .note("pooler", format!("Pgpool-II {version}"))
-        .means(
-            "This version keeps its statements on the primary and out of the query cache. \
-             Versions before 0.1.5 can read stale data, and can trigger a failover when they \
-             reconnect.",
-        )
-        .fix(format!(
-            "if older versions are running, set `app_name_redirect_preference_list = \
-             '{application}:primary'`, and turn off `memory_cache_enabled` and \
-             `failover_on_backend_shutdown`"
-        ));
+        .means("Coordinator keeps its statements on the primary and out of the query cache.");
     if path == NetworkPath::Direct {
         report
             .warning("pooler", "the URL sets direct=true behind Pgpool-II")

@@ -12,15 +12,8 @@ use super::{Identity, row};
 use crate::doctor::common;
 use crate::doctor::report::Report;
 
-/// The schema version that added `store_status()`.
-const STATUS_VERSION: i32 = 4;
-
 pub(super) async fn examine(report: &mut Report, probe: &Probe, identity: &Identity) -> Result<()> {
-    let stored = if probe.schema_version().await? >= STATUS_VERSION {
-        row(probe, "select * from {schema}.store_status()").await?
-    } else {
-        Status { lossless: false, quarantine: identity.quarantine, cause: None }
-    };
+    let stored: Status = row(probe, "select * from {schema}.store_status()").await?;
     let mut status = StoreStatus::new(Duration::from_millis(identity.max_ttl));
     status.lossless = stored.lossless;
     if stored.quarantine > 0 {

@@ -1,5 +1,6 @@
 -- This query needs no privileges and also works on a standby.
 select current_setting('server_version') as version,
+    current_setting('server_version_num')::integer >= 150000 as counts_terminations,
     quote_ident(current_user) as role,
     quote_ident(current_database()) as database,
     current_setting('transaction_isolation') as isolation,

@@ -126,16 +126,16 @@ impl Capture {
     }
 }
 
-/// Converts a tail to plain text without colors, other control characters or URLs' passwords.
+/// Converts a tail to plain text without colors, other control characters or URLs' secrets.
 fn printable(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let mut result = String::new();
     let mut text = &*text;
     if bytes.len() > MAX_TAIL_BYTES {
-        // The first word may be the end of a URL, in which a password wouldn't be recognized.
+        // The first word may be the end of a URL, in which a secret wouldn't be recognized.
         let start = text.find('\n').filter(|index| *index < MAX_TAIL_BYTES / 2);
-        let word = text.split(char::is_whitespace).next().unwrap_or_default();
-        text = &text[start.or_else(|| word.rfind('@')).unwrap_or(0)..];
+        let end_of_word = text.find(|letter: char| letter.is_whitespace() || letter == '"');
+        text = &text[start.or(end_of_word).unwrap_or(text.len())..];
         result.push('…');
     }
 
@@ -162,9 +162,11 @@ mod tests {
     fn a_tail_is_plain_text_without_passwords() {
         let output = b"\x1b[1;31mred\x1b[0m\r\n\0\xff\tredis://app:hunter2@db down\n";
         assert_eq!(printable(output), "red\n\u{fffd}\u{fffd}\tredis://app:***@db down");
-        let cut = format!("ter2@db {}", "x".repeat(MAX_TAIL_BYTES));
-        assert!(printable(cut.as_bytes()).starts_with("…@db xx"));
-        assert!(printable(&[b'x'; 3_000]).ends_with("xx"));
+        for end_of_url in ["ter2@db", "ter2&page=2"] {
+            let cut = format!("{end_of_url} {}", "x".repeat(MAX_TAIL_BYTES));
+            assert!(printable(cut.as_bytes()).starts_with("… xx"));
+        }
+        assert_eq!(printable(&[b'x'; 3_000]), "…");
         assert_eq!(printable(b"pg://u:p@ss/w#rd@db"), "pg://u:***@db");
     }
 }

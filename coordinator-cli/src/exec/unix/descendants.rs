@@ -7,13 +7,16 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getsid};
 
 use super::processes::{has_own_proc, is_zombie, name_of};
 
 // The helpers' process names, chosen so that `pkill coordinator` doesn't match them.
 pub(super) const WATCHDOG: &str = "lease-watchdog";
 pub(super) const RELEASER: &str = "lease-releaser";
+
+/// Daemons that ordinary commands start on demand, and that do none of a job's work.
+const AGENTS: [&str; 5] = ["dirmngr", "gpg-agent", "keyboxd", "scdaemon", "ssh-agent"];
 
 /// Explains why descendants that leave the process group can't be found on this machine.
 pub(crate) fn untracked_reason() -> Option<&'static str> {
@@ -54,6 +57,32 @@ pub(super) fn with_descendants(mut processes: Vec<Pid>) -> Vec<Pid> {
 /// have to wait for its store, so it is neither killed nor waited for.
 pub(super) fn is_work(process: Pid) -> bool {
     name_of(process).is_none_or(|name| name != RELEASER)
+}
+
+/// Returns whether a descendant has left our session.
+pub(super) fn is_daemon(process: Pid) -> bool {
+    getsid(Some(process)).is_ok_and(|session| Ok(session) != getsid(None))
+}
+
+/// Returns whether a descendant is a daemon, or the subshell that bash keeps as a daemon's parent
+/// after `cd app && setsid ./server &`.
+pub(super) fn is_detached(process: Pid) -> bool {
+    let has_only_daemons = |all: Vec<Pid>| !all.is_empty() && all.into_iter().all(is_daemon);
+    is_daemon(process)
+        || (fs::read_link(format!("/proc/{process}/exe")).is_ok_and(|path| path.ends_with("bash"))
+            && children_of(process).is_ok_and(has_only_daemons))
+}
+
+pub(super) fn is_agent(process: Pid) -> bool {
+    let is_credential_cache = |arguments: String| {
+        arguments.split('\0').take(2).any(|word| word.ends_with("credential-cache--daemon"))
+    };
+    name_of(process).is_some_and(|name| {
+        AGENTS.contains(&&*name)
+            || (name.starts_with("git")
+                && fs::read_to_string(format!("/proc/{process}/cmdline"))
+                    .is_ok_and(is_credential_cache))
+    })
 }
 
 /// Kills the processes, and returns those that we aren't allowed to signal.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, ensure};
 use coordinator_core::__private::check_item;
+use encoding_rs::UTF_8;
 
 use crate::encoding::decode;
 
@@ -18,11 +19,12 @@ impl ItemList {
     /// Parses a file. Any invalid line is an error, since skipping it could stop a running item.
     pub(super) fn from_file(bytes: &[u8]) -> Result<Self> {
         // `command > file` truncates the file first, and leaves it empty if the command fails.
+        let text = decode(bytes)?;
         ensure!(
-            !bytes.is_empty(),
+            !text.is_empty(),
             "the file is empty; if there are no items, add a blank line or a # comment"
         );
-        let list = Self::parse(&decode(bytes)?, |line| line.starts_with('#'));
+        let list = Self::parse(&text, |line| line.starts_with('#'));
         match list.first_error {
             Some(error) => Err(error),
             None => Ok(list),
@@ -32,8 +34,9 @@ impl ItemList {
     /// Parses a command's output. It has no comments, and invalid lines are skipped so that one bad
     /// database row can't block all updates.
     pub(super) fn from_output(bytes: &[u8]) -> Result<Self> {
-        let text = String::from_utf8_lossy(bytes);
-        let list = Self::parse(text.trim_start_matches('\u{feff}'), |_| false);
+        // Malformed text becomes U+FFFD, which `check` rejects.
+        let (text, ..) = UTF_8.decode(bytes);
+        let list = Self::parse(&text, |_| false);
         match list.first_error {
             Some(error) if list.names.is_empty() => Err(error),
             _ => Ok(list),

@@ -16,11 +16,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use super::background::Background;
 use super::holding::Holding;
 use super::item_source::{READ_TIMEOUT, Source};
 use super::launcher;
 use super::member::Outcome;
-use super::program::{Background, Input, Invocation};
+use super::program::{Input, Invocation};
 use super::releaser::Releaser;
 use super::signals::describe;
 use super::supervise::{Aborted, End, supervise};

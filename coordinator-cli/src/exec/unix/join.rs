@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fs, process};
 
 use anyhow::{Context as _, ensure};
-use coordinator_core::trust::{MAX_TTL, MIN_TTL};
+use coordinator_core::{MAX_TTL, MIN_TTL};
 use coordinator_node::__private::{EarlyStop, start_in_quarantine, stop_early};
 use coordinator_node::{Backend, Node, NodeBuilder, StartError};
 use tracing::info;
@@ -51,6 +51,7 @@ pub(super) async fn join(
     options: &MemberOptions,
     role: &Role,
 ) -> anyhow::Result<(Node, Backend)> {
+    let group = target.group()?;
     let mut backend = target.connect(Access::Own).await?;
     let max_ttl = backend.locks.as_ref().map_or(MAX_TTL, |locks| locks.ttl_limit());
     check_ttl(options.ttl, max_ttl)?;
@@ -66,7 +67,7 @@ pub(super) async fn join(
     };
 
     let attempt = || {
-        let mut builder = Node::builder(target.group.as_str())
+        let mut builder = Node::builder(group)
             .backend(backend.clone())
             .member(member.clone())
             .keep_history()

@@ -21,20 +21,19 @@ use serde::{Deserialize, Serialize};
 
 use super::mark::Mark;
 use crate::failure::Failure;
+use crate::target::PARENT_GROUP_VARIABLE;
 
 pub(super) const NAME: &str = "lease-launcher";
 
-// These settings are passed in the environment because the arguments can't change. Outside Linux,
-// an upgrade can pair a running supervisor with a newer launcher.
-// Only versions up to 0.1.3 pass the first two.
-const MARK_VARIABLE: &str = "LEASE_PROGRAM_MARK";
-const FAILURE_FILE_VARIABLE: &str = "LEASE_LAUNCHER_FAILURE_FILE";
+// This is passed in the environment because the arguments can't change. Outside Linux, an upgrade
+// can pair a running supervisor with a newer launcher.
 const FILE_LIMIT_VARIABLE: &str = "LEASE_LAUNCHER_FILE_LIMIT";
 /// Explains why the program couldn't be executed. An exit code wouldn't prove that it never ran.
 const FAILURE_FILE: &str = "launch-failure";
 
 /// The open file limit from before [`raise_file_limit`].
 static INHERITED_FILE_LIMIT: OnceLock<u64> = OnceLock::new();
+static GROUP: OnceLock<String> = OnceLock::new();
 
 /// Signals that may be inherited as ignored, for example from `nohup` or `$(…)`. Leaving them
 /// ignored would stop a shell from trapping `--on-change` signals, and hide terminal access from
@@ -61,6 +60,11 @@ fn set_file_limit(limit: u64) {
     setrlimit(Resource::Nofile, limits).ok();
 }
 
+/// Has every program that we start told which group we are in.
+pub(super) fn set_group(group: &str) {
+    GROUP.get_or_init(|| group.into());
+}
+
 /// Builds a command that runs this executable under another name.
 pub(super) fn helper(name: &str) -> Command {
     // This path still works after an upgrade has replaced the file.
@@ -70,6 +74,7 @@ pub(super) fn helper(name: &str) -> Command {
     }
     let mut command = Command::new(path);
     command.arg0(name).envs(crate::log::format_variable());
+    command.envs(GROUP.get().map(|group| (PARENT_GROUP_VARIABLE, group)));
     command
 }
 
@@ -94,12 +99,12 @@ pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
     let launch = Launch {
         argv: arguments.collect(),
         env: Vec::new(),
-        mark: env::var(MARK_VARIABLE).ok().and_then(|text| Mark::parse(&text)),
+        mark: None,
         file_limit: env::var(FILE_LIMIT_VARIABLE).ok().and_then(|text| text.parse().ok()),
         supervisor,
     };
     let Err(error) = launch.execute(Pid::from_raw(supervisor));
-    report(&error, env::var_os(FAILURE_FILE_VARIABLE).map(Into::into));
+    report(&error, None);
     Ok((Failure::NotExecutable as u8).into())
 }
 
@@ -177,11 +182,7 @@ impl Launch {
         }
 
         let mut command = Command::new(program);
-        command
-            .envs(self.env.iter().cloned())
-            .env_remove(MARK_VARIABLE)
-            .env_remove(FAILURE_FILE_VARIABLE)
-            .env_remove(FILE_LIMIT_VARIABLE);
+        command.envs(self.env.iter().cloned()).env_remove(FILE_LIMIT_VARIABLE);
         // With socket activation, a program only uses inherited sockets that are addressed to its PID.
         if env::var("LISTEN_PID") == Ok(self.supervisor.to_string()) {
             command.env("LISTEN_PID", process::id().to_string()).env_remove("LISTEN_PIDFDID");

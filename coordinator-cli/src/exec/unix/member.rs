@@ -26,6 +26,7 @@ pub(crate) async fn run_member(
     role: Role,
     work: impl AsyncFnOnce(&Supervisor) -> Outcome,
 ) -> anyhow::Result<ExitCode> {
+    launcher::set_group(target.group()?);
     let mut signals = Signals::install()?;
     children::start_reaper()?;
     // Fail now instead of during a failover.

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::{Instrument as _, info};
 
+use super::background::Background;
 use super::capture::Capture;
 use super::descendants::untracked_reason;
 use super::diagnostics::layout_conflict;
@@ -26,7 +27,7 @@ use super::join::Role;
 use super::lock::LockMode;
 use super::lock_request::LockRequest;
 use super::member::{Outcome, run_member};
-use super::program::{Background, Invocation};
+use super::program::Invocation;
 use super::signals::{code_of, describe};
 use super::supervise::{Aborted, End, supervise_lease, supervise_shards};
 use super::supervisor::Supervisor;
@@ -72,7 +73,7 @@ impl<'a> Mode<'a> {
             check_name("schedule", name).context("invalid --name")?;
             options.schedule.check()?;
             let expression = values::expression(expression);
-            Calendar::new(&expression, &options.schedule.time_zone)?;
+            Calendar::new(&expression, options.schedule.zone())?;
             Ok(Self::Every { name, expression })
         } else {
             bail!("specify a mode, such as --elect NAME")
@@ -246,7 +247,7 @@ async fn every(
     info!(
         "{} is waiting to run schedule `{name}`: {expression} ({})",
         node.id(),
-        options.schedule.time_zone
+        options.schedule.zone()
     );
     let outcome = Cell::new(Ok(None));
     let supervisor = &supervisor.with_alerts(&options.schedule);

@@ -14,6 +14,7 @@ use nix::unistd::Pid;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
+use super::background::Background;
 use super::capture::Capture;
 use super::children::{MAX_BLOCKING_WAIT, MIN_POLL_INTERVAL, poll_intervals};
 use super::folder::Folder;
@@ -25,9 +26,8 @@ use super::releaser::TrackedGroup;
 use super::signals::{Received, is_caught};
 use super::supervisor::Supervisor;
 use super::terminal::Terminal;
-use super::tree::{Exempt, Scope, Sweep, Tree};
+use super::tree::{Exempt, Sweep, Tree};
 use super::watchdog::Watchdog;
-use crate::exec::options::Options;
 use crate::exec::work::ITEM_VARIABLE;
 use crate::failure::Failure;
 
@@ -37,7 +37,7 @@ pub(super) const LINGER_WARNING_DELAY: Duration = Duration::from_secs(1);
 /// Programs also use other codes above 128 for ordinary failures.
 const INTERRUPTED_CODES: [u8; 3] = [130, 137, 143];
 /// The signals that a program may take as a request to exit.
-const STOP_SIGNALS: [Signal; 4] =
+pub(super) const STOP_SIGNALS: [Signal; 4] =
     [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
 
 /// Receives a message that names the processes that can't be stopped.
@@ -96,23 +96,6 @@ impl Invocation {
     }
 }
 
-/// What happens to the processes that remain when a command exits by itself (W12).
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Background {
-    #[default]
-    KillExceptDaemons,
-    Kill,
-    /// The run lasts until they have exited too, apart from agents.
-    Await,
-    AwaitExceptDaemons,
-}
-
-impl Background {
-    pub(super) fn of(options: &Options) -> Self {
-        if options.kill_descendants { Self::Kill } else { Self::KillExceptDaemons }
-    }
-}
-
 /// A command's standard input.
 #[derive(Clone, Default)]
 pub(crate) enum Input {
@@ -146,7 +129,7 @@ enum Phase {
     Finished,
 }
 
-/// A running program. Dropping it kills the program and its descendants.
+/// A running program. Dropping it kills the program and the descendants that aren't spared.
 pub(super) struct Program<'a> {
     invocation: &'a Invocation,
     supervisor: &'a Supervisor,
@@ -160,6 +143,8 @@ pub(super) struct Program<'a> {
     status: Option<ExitStatus>,
     /// Whether we sent one of [`STOP_SIGNALS`] or the `--on-change` signal.
     was_signaled: bool,
+    /// The processes that are left running when the others are stopped (W12).
+    spared: Exempt,
     has_reported_survivors: bool,
 }
 
@@ -207,6 +192,7 @@ impl<'a> Program<'a> {
             phase: Phase::Starting,
             status: None,
             was_signaled: false,
+            spared: Exempt::Nothing,
             has_reported_survivors: false,
         })
     }
@@ -248,29 +234,67 @@ impl<'a> Program<'a> {
         self.terminal.keystroke(self.fatal_signal()?)
     }
 
-    /// Returns which processes must end with a program that we didn't stop (W12).
-    pub(super) fn scope_after_exit(&self, code: u8) -> Scope {
-        if self.was_interrupted() || self.invocation.background == Background::Kill {
-            Scope::All
-        } else if code == 0 {
-            Scope::Group
-        } else {
-            // The program may have handled a signal that was sent directly to it.
-            Scope::Session
+    /// Returns whether the program has exited in a way that lets its other processes finish.
+    pub(super) fn awaits_background(&self) -> bool {
+        !self.was_interrupted() && self.code().is_some_and(|code| self.invocation.waits_after(code))
+    }
+
+    /// Takes the terminal back, so that Ctrl-C reaches us again.
+    pub(super) fn reclaim_terminal(&mut self) {
+        self.terminal = Terminal::new(self.watchdog.program());
+    }
+
+    /// Leaves daemons running from now on, even if the run is stopped or loses its lease.
+    pub(super) fn spare_daemons(&mut self) {
+        self.spared = Exempt::Daemons;
+        self.watchdog.spare_daemons();
+    }
+
+    /// Spares the processes that may outlive a program that we didn't stop, and names those that
+    /// the user might expect to survive (W12).
+    pub(super) fn accept_exit(&mut self) {
+        let Some(code) = self.code() else {
+            return;
+        };
+        if self.was_interrupted() {
+            let orphans = self.tree.members(self.spared);
+            if !orphans.is_empty() {
+                let names = describe_all(&orphans);
+                self.invocation.warn(&format!("the program ended after a signal; killing {names}"));
+            }
+            return;
+        }
+        self.spared = self.invocation.exempt_after(code);
+        let daemons = self.daemons();
+        if code != 0 && !daemons.is_empty() {
+            self.invocation.warn(&format!(
+                "the program failed; killing {}; to leave daemons running, pass --leave-daemons",
+                describe_all(&daemons)
+            ));
         }
     }
 
-    /// Kills the processes in `scope`, and waits for them to exit. The caller keeps its guard
+    /// Returns the exit code of the last daemon to fail, or 0 if there was none. Returns `None` if
+    /// the caller must wait for [`Self::changed`] and call [`Self::check`] first.
+    pub(super) fn daemon_code(&mut self) -> Option<u8> {
+        self.watchdog.daemon_status().map(shell_code)
+    }
+
+    /// Kills the processes that aren't spared, and waits for them to exit. The caller keeps its guard
     /// meanwhile, so the lease can expire, but isn't released (W1).
     ///
     /// # Errors
     /// Fails if it is certain that none of the program's code ran.
-    pub(super) async fn finish(mut self, scope: Scope, holding: &Holding) -> anyhow::Result<()> {
+    pub(super) async fn finish(
+        mut self,
+        was_stopped: bool,
+        holding: &Holding,
+    ) -> anyhow::Result<()> {
         let began = Instant::now();
         for interval in poll_intervals() {
             self.watchdog.check();
             while self.watchdog.next_status().is_some() {}
-            let sweep = self.kill(scope);
+            let sweep = self.kill();
             if sweep.is_complete {
                 break;
             }
@@ -285,7 +309,7 @@ impl<'a> Program<'a> {
         }
 
         self.phase = Phase::Finished;
-        self.report_daemons();
+        self.report_daemons(was_stopped);
         self.watchdog.stop();
         match launcher::failure(self.folder.path()) {
             Some(reason) => Err(anyhow!(reason).context(Failure::NotExecutable)),
@@ -302,9 +326,19 @@ impl<'a> Program<'a> {
         &self.tree
     }
 
-    /// Sends SIGKILL to the processes in `scope`, without waiting for them.
-    pub(super) fn kill(&mut self, scope: Scope) -> Sweep {
-        let sweep = self.tree.kill(scope);
+    /// Returns whether every process that a stop applies to has exited.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.tree.is_empty(self.spared)
+    }
+
+    /// Signals the processes that aren't spared.
+    pub(super) fn signal_all(&self, signals: &[Signal]) {
+        self.tree.signal(self.spared, signals);
+    }
+
+    /// Sends SIGKILL to the processes that aren't spared, without waiting for them.
+    pub(super) fn kill(&mut self) -> Sweep {
+        let sweep = self.tree.kill(self.spared);
         if !sweep.refused.is_empty() {
             self.report_survivors(&sweep.refused, "permission denied");
         }
@@ -314,9 +348,11 @@ impl<'a> Program<'a> {
     /// Passes on a signal. If the user meant it to be ignored, it is only sent to a program that
     /// handles it.
     pub(super) fn forward(&mut self, received: Received) {
-        if !received.was_ignored || is_caught(self.watchdog.program(), received.signal) {
-            self.was_signaled |= STOP_SIGNALS.contains(&received.signal);
-            self.signal(received.signal);
+        for process in self.main_processes() {
+            if !received.was_ignored || is_caught(process, received.signal) {
+                self.was_signaled |= STOP_SIGNALS.contains(&received.signal);
+                kill(process, received.signal).ok();
+            }
         }
     }
 
@@ -324,7 +360,9 @@ impl<'a> Program<'a> {
     pub(super) fn notify(&mut self, variables: Variables, signal: Signal) -> anyhow::Result<()> {
         self.folder.update(variables)?;
         self.was_signaled = true;
-        self.signal(signal);
+        for process in self.main_processes() {
+            kill(process, signal).ok();
+        }
         Ok(())
     }
 
@@ -333,11 +371,14 @@ impl<'a> Program<'a> {
         self.folder.acked()
     }
 
-    /// Signals the main process only. Signaling the whole group would kill the program's children.
-    fn signal(&self, signal: Signal) {
-        if self.status.is_none() {
-            kill(self.watchdog.program(), signal).ok();
-        }
+    /// Returns who gets the program's signals. Signaling the whole group would kill its children.
+    fn main_processes(&self) -> Vec<Pid> {
+        if self.status.is_none() { vec![self.watchdog.program()] } else { self.daemons() }
+    }
+
+    /// Returns the daemons that take the place of a service's main process.
+    fn daemons(&self) -> Vec<Pid> {
+        if self.invocation.follows_daemons() { self.tree.daemons() } else { Vec::new() }
     }
 
     fn resume(&self) {
@@ -358,20 +399,15 @@ impl<'a> Program<'a> {
         }
     }
 
-    /// Returns the exit code as a shell would report it.
     fn code(&self) -> Option<u8> {
-        let code = match self.fatal_signal() {
-            Some(signal) => 128 + signal,
-            None => self.status?.code()?,
-        };
-        Some(u8::try_from(code).unwrap_or(1))
+        self.status.map(shell_code)
     }
 
     fn fatal_signal(&self) -> Option<i32> {
         self.status?.signal()
     }
 
-    fn report_daemons(&self) {
+    fn report_daemons(&self, was_stopped: bool) {
         let mut daemons = self.tree.members(Exempt::Agents);
         daemons.retain(|&daemon| !is_zombie(daemon));
         if daemons.is_empty() {
@@ -379,15 +415,13 @@ impl<'a> Program<'a> {
         }
         let names = describe_all(&daemons);
         let message = format!("the program exited and left {names} running without the lease");
-        let advice = "to kill such processes before the lease is released, pass --kill-descendants";
-        // A crontab job only leaves daemons on request.
-        let is_unintended =
-            self.code() != Some(0) && self.invocation.background == Background::KillExceptDaemons;
-        if self.invocation.is_service {
-            self.invocation.warn(&format!("{message}; run servers in the foreground; {advice}"));
-        } else if is_unintended {
-            let message = format!("the program failed and left {names} running without the lease");
-            self.invocation.warn(&format!("{message}; {advice}"));
+        if was_stopped && self.invocation.background == Background::Auto {
+            self.invocation.warn(&format!(
+                "{message}; to kill such processes before the lease is released, pass \
+                 --kill-descendants"
+            ));
+        } else if self.invocation.is_service {
+            info!(item = self.invocation.item.as_deref(), "{message}");
         } else if let Some(schedule) = self.invocation.schedule.as_deref() {
             info!(schedule, "{message}");
         } else {
@@ -426,8 +460,10 @@ impl Drop for Program<'_> {
         let deadline = Instant::now() + MAX_BLOCKING_WAIT;
         while self.phase != Phase::Finished {
             self.watchdog.check();
-            let sweep = self.kill(Scope::All);
+            let sweep = self.kill();
             if sweep.is_complete {
+                let was_stopped = true;
+                self.report_daemons(was_stopped);
                 self.watchdog.stop();
                 return;
             }
@@ -438,4 +474,10 @@ impl Drop for Program<'_> {
             std::thread::sleep(MIN_POLL_INTERVAL);
         }
     }
+}
+
+/// Returns the exit code as a shell would report it.
+fn shell_code(status: ExitStatus) -> u8 {
+    let code = status.signal().map(|signal| 128 + signal).or(status.code());
+    code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
 }

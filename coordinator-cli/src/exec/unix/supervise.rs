@@ -15,13 +15,12 @@ use tracing::info;
 use super::alarm;
 use super::checkpoints::Guards;
 use super::holding::{Holding, Subject};
+use super::leftovers::Wait;
 use super::probes::Active;
-use super::processes::describe_all;
-use super::program::{Background, Invocation, LINGER_WARNING_DELAY, Program};
-use super::signals::code_of;
+use super::program::{Invocation, Program, STOP_SIGNALS};
+use super::signals::{Received, code_of};
 use super::supervisor::Supervisor;
 use super::terminal::record_missed_signal;
-use super::tree::{Exempt, Scope};
 
 const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -130,8 +129,7 @@ async fn run_once(
         supervisor,
         invocation,
         releaser: shared.releaser.pid().filter(|&pid| !shared.broadcast.has_reached(pid)),
-        exited_at: None,
-        has_reported_background: false,
+        wait: None,
         holding,
         program,
         launch_permit,
@@ -149,14 +147,11 @@ async fn run_once(
         record_missed_signal(signal);
         drop(supervisor.node.shutdown().now_or_never());
     }
-    let scope = match end {
-        Ok(End::Exited(code)) => run.program.scope_after_exit(code),
-        Ok(End::Drained(_) | End::Lost) | Err(_) => Scope::All,
-    };
-    if matches!(end, Ok(End::Exited(_))) && run.program.was_interrupted() {
-        run.warn_of_orphans();
+    let was_stopped = !matches!(end, Ok(End::Exited(_)));
+    if !was_stopped {
+        run.program.accept_exit();
     }
-    Box::pin(run.program.finish(scope, run.holding)).await.map_err(Aborted::NotStarted)?;
+    Box::pin(run.program.finish(was_stopped, run.holding)).await.map_err(Aborted::NotStarted)?;
     end.map_err(Aborted::Killed)
 }
 
@@ -202,9 +197,8 @@ struct Run<'a> {
     invocation: &'a Invocation,
     /// Reveals a SIGTERM to every process. It is `None` if one arrived before the program started.
     releaser: Option<Pid>,
-    /// When the main process exited, if the run then had to wait for background processes.
-    exited_at: Option<Instant>,
-    has_reported_background: bool,
+    /// Set once the program has exited by itself, if it left processes to wait for.
+    wait: Option<Wait<'a>>,
     holding: &'a mut Holding,
     program: Program<'a>,
     launch_permit: Option<SemaphorePermit<'a>>,
@@ -239,13 +233,11 @@ impl Run<'_> {
             }
 
             if !self.extend_deadline()? {
-                self.program.kill(Scope::All);
+                self.program.kill();
                 self.warn_lost();
                 return Ok(End::Lost);
             }
-            if let Some(code) = code
-                && !self.waits_for_descendants()
-            {
+            if let Some(code) = code.and_then(|code| self.final_code(code)) {
                 return Ok(self.end(code));
             }
 
@@ -259,71 +251,54 @@ impl Run<'_> {
                 () = &mut changed => {}
                 () = &mut shutdown => {}
                 () = broadcast.finished(), if broadcast.is_expected() => {}
-                Ok(received) = forwarded.recv() => {
-                    self.program.forward(received);
-                    if self.invocation.schedule.is_some() {
-                        self.last_signal = Some(received.signal);
-                    }
-                }
+                Ok(received) = forwarded.recv() => self.forward(received),
             }
         }
     }
 
-    fn waits_for_descendants(&mut self) -> bool {
-        match self.stop_reason {
-            None => {
-                matches!(
-                    self.invocation.background,
-                    Background::Await | Background::AwaitExceptDaemons
-                ) && !self.program.was_interrupted()
-                    && self.has_background_work()
-            }
+    /// Returns the run's exit code, unless it must wait for the processes that the program left.
+    fn final_code(&mut self, code: u8) -> Option<u8> {
+        if self.stop_reason.is_some() {
             // The program may be a shell that exits immediately while its children are still
             // shutting down.
-            Some(_) => self.kill_at.is_some() && !self.program.tree().is_empty(Exempt::Nothing),
+            let is_over = self.kill_at.is_none() || self.program.has_stopped();
+            return is_over.then(|| self.wait.as_ref().map_or(code, Wait::code_after_stop));
+        }
+        if self.wait.is_none() {
+            self.wait = Wait::begin(self.invocation, &mut self.program, code);
+        }
+        match &mut self.wait {
+            Some(wait) => wait.check(&mut self.program, self.supervisor.options.drain_timeout),
+            None => Some(code),
         }
     }
 
-    fn exempt(&self) -> Exempt {
-        if self.invocation.background == Background::AwaitExceptDaemons {
-            Exempt::Daemons
-        } else {
-            Exempt::Agents
+    fn forward(&mut self, received: Received) {
+        // A daemon has no terminal to resize, and gunicorn or nginx would stop its workers.
+        if self.wait.is_some() && received.signal == Signal::SIGWINCH {
+            return;
         }
-    }
-
-    fn describe_background(&self) -> String {
-        describe_all(&self.program.tree().members(self.exempt()))
-    }
-
-    fn has_background_work(&mut self) -> bool {
-        if self.program.tree().is_empty(self.exempt()) {
-            return false;
-        }
-        let waited = self.exited_at.get_or_insert_with(Instant::now).elapsed();
-        if waited >= LINGER_WARNING_DELAY && !self.has_reported_background {
-            self.has_reported_background = true;
-            let names = self.describe_background();
-            self.warn(&format!(
-                "the job's shell has exited, but the run is waiting for {names}; a daemon needs its \
-                 own session (`setsid`) and the job setting `leave-daemons` to outlive a run"
-            ));
-        }
-        true
-    }
-
-    fn warn_of_orphans(&self) {
-        let orphans = self.program.tree().members(Exempt::Nothing);
-        if !orphans.is_empty() {
-            let names = describe_all(&orphans);
-            self.warn(&format!("the program ended after a signal; killing {names}"));
+        if self.wait.is_none() || self.invocation.follows_daemons() {
+            self.program.forward(received);
+            if self.invocation.schedule.is_some() {
+                self.last_signal = Some(received.signal);
+            }
+        } else if STOP_SIGNALS.contains(&received.signal)
+            && !received.was_ignored
+            && self.stop_reason.is_none()
+        {
+            // No program is left to decide what the signal means.
+            self.terminate(StopReason::Drain);
         }
     }
 
     /// Checks whether a program that we didn't stop was stopped by a service manager, which may
     /// have signaled it first. If so, a shell's children still get their grace period.
     async fn check_for_broadcast(&mut self, interval: Duration) {
-        let has_children = !self.program.tree().is_group_gone();
+        // Children that are awaited get theirs if a shutdown ends the wait.
+        let has_children = self.wait.is_none()
+            && !self.program.awaits_background()
+            && !self.program.tree().is_group_gone();
         if has_children {
             timeout(interval, self.supervisor.node.draining()).await.ok();
         }
@@ -398,10 +373,10 @@ impl Run<'_> {
     }
 
     fn terminate(&mut self, reason: StopReason) {
-        if self.exited_at.is_some()
+        if let Some(wait) = &self.wait
             && let Some(leftovers) = &self.invocation.leftovers
         {
-            leftovers.get_or_init(|| self.describe_background());
+            leftovers.get_or_init(|| wait.describe(&self.program));
         }
         if self.has_received_sigterm() {
             if self.invocation.schedule.is_some() {
@@ -410,9 +385,9 @@ impl Run<'_> {
                      KillMode=mixed",
                 );
             }
-            self.program.tree().signal(&[Signal::SIGCONT]);
+            self.program.signal_all(&[Signal::SIGCONT]);
         } else {
-            self.program.tree().signal(&[Signal::SIGTERM, Signal::SIGCONT]);
+            self.program.signal_all(&[Signal::SIGTERM, Signal::SIGCONT]);
         }
         self.stop_reason = Some(reason);
         let kill_at = Instant::now() + self.supervisor.options.kill_after();
@@ -420,7 +395,7 @@ impl Run<'_> {
     }
 
     fn kill(&mut self) {
-        self.program.kill(Scope::All);
+        self.program.kill();
         let options = &self.supervisor.options;
         let action = if self.stop_reason.is_some() {
             "exit"

@@ -7,30 +7,18 @@
 use std::io;
 
 use nix::sys::signal::{Signal, kill, killpg};
-use nix::unistd::{Pid, getpgid, getsid};
+use nix::unistd::{Pid, getpgid};
 
 use super::children::{self, Child, ExitFlag};
 use super::descendants::{
-    WATCHDOG, children_of, is_work, kill_all, untracked_reason, with_descendants,
+    children_of, is_agent, is_daemon, is_detached, is_work, kill_all, untracked_reason,
+    with_descendants,
 };
 use super::mark::Mark;
-use super::processes::{is_zombie, name_of, start_time};
+use super::processes::{is_zombie, start_time};
 
-/// Daemons that ordinary commands start on demand, and that do none of a job's work.
-const AGENTS: [&str; 5] = ["dirmngr", "gpg-agent", "keyboxd", "scdaemon", "ssh-agent"];
-
-/// Which processes must end with the program (W12).
+/// Which processes may outlive a run, along with their descendants (W12).
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
-    /// Those in its process group.
-    Group,
-    /// Those that haven't started their own session, and their descendants.
-    Session,
-    All,
-}
-
-/// Which processes a run doesn't wait for.
-#[derive(Clone, Copy)]
 pub(super) enum Exempt {
     Nothing,
     Agents,
@@ -39,12 +27,16 @@ pub(super) enum Exempt {
 
 impl Exempt {
     fn includes(self, process: Pid) -> bool {
-        let is_agent = || name_of(process).is_some_and(|name| AGENTS.contains(&&*name));
         match self {
             Self::Nothing => false,
-            Self::Agents => is_agent(),
-            Self::Daemons => is_daemon(process) || is_agent(),
+            Self::Agents => is_agent(process),
+            Self::Daemons => is_detached(process) || is_agent(process),
         }
+    }
+
+    /// An agent that stays in the program's session isn't awaited, but ends with the run.
+    fn spares(self, process: Pid) -> bool {
+        self.includes(process) && is_detached(process)
     }
 }
 
@@ -94,42 +86,54 @@ impl Tree {
         with_descendants(self.roots(exempt).unwrap_or_default())
     }
 
-    /// Sends each signal to every process once.
-    pub(super) fn signal(&self, signals: &[Signal]) {
-        let members = self.members(Exempt::Nothing);
+    /// Returns the adopted daemons other than agents, or else the first daemon that has a parent.
+    pub(super) fn daemons(&self) -> Vec<Pid> {
+        let roots = self.roots(Exempt::Agents).unwrap_or_default();
+        let (mut daemons, others): (Vec<_>, _) =
+            roots.into_iter().partition(|&root| is_daemon(root));
+        if daemons.is_empty() {
+            let is_running_daemon =
+                |&process: &Pid| is_daemon(process) && !is_agent(process) && !is_zombie(process);
+            daemons.extend(with_descendants(others).into_iter().find(is_running_daemon));
+        }
+        daemons
+    }
+
+    /// Sends each signal once to every process that isn't spared.
+    pub(super) fn signal(&self, spared: Exempt, signals: &[Signal]) {
+        let roots = self.roots(Exempt::Nothing).unwrap_or_default();
+        let (mut members, includes_group) = self.select(&roots, spared);
+        members.retain(|&process| !includes_group || !self.is_in_group(process));
         // The group comes last, so that a nested `exec` sees that its program has the signal too.
-        for &process in members.iter().filter(|&&process| !self.is_in_group(process)) {
+        for process in members {
             for &signal in signals {
                 kill(process, signal).ok();
             }
         }
-        for &signal in signals {
-            self.signal_group(&members, signal);
+        if includes_group {
+            for &signal in signals {
+                killpg(self.group, signal).ok();
+            }
         }
     }
 
-    pub(super) fn kill(&mut self, scope: Scope) -> Sweep {
+    pub(super) fn kill(&mut self, spared: Exempt) -> Sweep {
         if self.is_empty(Exempt::Nothing) {
             return Sweep { is_complete: true, refused: Vec::new() };
         }
         let roots = self.roots(Exempt::Nothing).unwrap_or_default();
-        let members = with_descendants(roots.clone());
-        self.targets = self.select(members.clone(), scope);
-        self.signal_group(&members, Signal::SIGKILL);
+        let (members, includes_group) = self.select(&roots, spared);
+        let is_empty = members.is_empty();
+        self.targets = members;
+        self.targets.retain(|&process| !is_zombie(process));
+        if includes_group {
+            killpg(self.group, Signal::SIGKILL).ok();
+        }
         let refused = kill_all(&self.targets);
 
         // The search can miss a process that is orphaned meanwhile.
         let may_have_missed = roots.is_empty() || self.roots(Exempt::Nothing).ok() != Some(roots);
-        if may_have_missed {
-            return Sweep { is_complete: false, refused };
-        }
-        let is_complete = match scope {
-            // After a success, a process that `sudo` left in the background counts as a daemon.
-            Scope::Group => self.targets == refused,
-            Scope::Session => self.targets.is_empty(),
-            Scope::All => false,
-        };
-        Sweep { is_complete, refused }
+        Sweep { is_complete: is_empty && !may_have_missed, refused }
     }
 
     /// Returns the processes that were still running at the last round of killing.
@@ -137,36 +141,16 @@ impl Tree {
         &self.targets
     }
 
-    fn select(&self, mut members: Vec<Pid>, scope: Scope) -> Vec<Pid> {
-        // A daemon may never reap its children.
-        members.retain(|&process| !is_zombie(process));
-        match scope {
-            Scope::Group => {
-                let (inside, outside): (Vec<_>, _) =
-                    members.iter().partition(|&&process| self.is_in_group(process));
-                // A nested `exec` in the group takes its program with it.
-                let nested = inside
-                    .iter()
-                    .flat_map(|&process| children_of(process).unwrap_or_default())
-                    .filter(|&child| name_of(child).is_some_and(|name| name == WATCHDOG));
-                let earlier_targets =
-                    outside.into_iter().filter(|process| self.targets.contains(process));
-                members = nested.chain(earlier_targets).chain(inside.clone()).collect();
-            }
-            Scope::Session => {
-                members.retain(|process| !is_daemon(*process) || self.targets.contains(process));
-                members = with_descendants(members);
-            }
-            Scope::All => {}
-        }
-        members
-    }
-
-    /// Skips a group that all known members have left, because its ID can be reused.
-    fn signal_group(&self, members: &[Pid], signal: Signal) {
-        if members.is_empty() || members.iter().any(|&process| self.is_in_group(process)) {
-            killpg(self.group, signal).ok();
-        }
+    /// Returns the processes that aren't spared, and whether to signal the whole process group. A
+    /// group that all known members have left is skipped, because its ID can be reused.
+    fn select(&self, roots: &[Pid], spared: Exempt) -> (Vec<Pid>, bool) {
+        let (kept, selected): (Vec<_>, _) =
+            roots.iter().partition(|&&root| spared.spares(root) && !self.targets.contains(&root));
+        let (kept, selected) = (with_descendants(kept), with_descendants(selected));
+        let overlaps_group = |processes: &[Pid]| processes.iter().any(|&it| self.is_in_group(it));
+        let includes_group =
+            roots.is_empty() || (overlaps_group(&selected) && !overlaps_group(&kept));
+        (selected, includes_group)
     }
 
     fn is_in_group(&self, process: Pid) -> bool {
@@ -197,8 +181,4 @@ impl Tree {
         });
         Ok(orphans)
     }
-}
-
-fn is_daemon(process: Pid) -> bool {
-    getsid(Some(process)).is_ok_and(|session| Ok(session) != getsid(None))
 }

@@ -21,7 +21,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe::Receiver;
 
 pub(super) use self::process::main;
-use self::protocol::{EMPTY, encode_deadline, encode_launch};
+use self::protocol::{DAEMON, EMPTY, REPORT_DAEMON, SPARE_DAEMONS, encode_deadline, encode_launch};
 use super::alarm::now;
 use super::children::Child;
 use super::descendants::WATCHDOG;
@@ -39,6 +39,8 @@ pub(super) struct Watchdog {
     is_connected: bool,
     program: Pid,
     deadline: Duration,
+    has_asked_for_daemon: bool,
+    daemon_status: Option<ExitStatus>,
 }
 
 impl Watchdog {
@@ -83,7 +85,15 @@ impl Watchdog {
         };
         let socket = Receiver::from_owned_fd_unchecked(socket.into_std()?.into())?;
         process.disown();
-        Ok(Self { process, socket, is_connected: true, program, deadline })
+        Ok(Self {
+            process,
+            socket,
+            is_connected: true,
+            program,
+            deadline,
+            has_asked_for_daemon: false,
+            daemon_status: None,
+        })
     }
 
     /// Sets a new deadline. Returns `false` if the new deadline has already passed, or if the
@@ -94,11 +104,29 @@ impl Watchdog {
         if (self.deadline..self.deadline + MIN_EXTENSION).contains(&deadline) {
             return self.is_in_time();
         }
-        let is_sent = nix::unistd::write(&self.socket, &encode_deadline(deadline)).is_ok();
+        let is_sent = self.send(deadline);
         if self.is_in_time() && (is_sent || deadline < self.deadline) {
             self.deadline = deadline;
         }
         self.is_in_time()
+    }
+
+    /// Has the watchdog leave daemons running if the deadline passes.
+    pub(super) fn spare_daemons(&self) {
+        self.send(SPARE_DAEMONS);
+    }
+
+    /// Asks whether a daemon has failed. Returns `None` until [`Self::next_status`] has read the
+    /// response.
+    pub(super) fn daemon_status(&mut self) -> Option<ExitStatus> {
+        if !self.has_asked_for_daemon {
+            self.has_asked_for_daemon = self.send(REPORT_DAEMON);
+        }
+        self.daemon_status
+    }
+
+    fn send(&self, message: Duration) -> bool {
+        nix::unistd::write(&self.socket, &encode_deadline(message)).is_ok()
     }
 
     pub(super) fn is_in_time(&self) -> bool {
@@ -128,8 +156,13 @@ impl Watchdog {
         let mut report = [0; 4];
         while self.is_connected {
             match self.socket.try_read(&mut report) {
-                Ok(4) if i32::from_ne_bytes(report) == EMPTY => {}
-                Ok(4) => return Some(ExitStatus::from_raw(i32::from_ne_bytes(report))),
+                Ok(4) => match i32::from_ne_bytes(report) {
+                    EMPTY => {}
+                    status @ DAEMON.. => {
+                        self.daemon_status = Some(ExitStatus::from_raw(status - DAEMON));
+                    }
+                    status => return Some(ExitStatus::from_raw(status)),
+                },
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Ok(_) | Err(_) => self.is_connected = false,
             }

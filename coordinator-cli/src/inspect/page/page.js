@@ -91,14 +91,11 @@ function failingLeader({ election, member: name, failures, at, error }) {
 }
 
 function controls() {
-  const older = short(state.controls_ignored_by.join(", "));
-  const warning = state.controls_error
-    ?? (older && `Controls are ignored while an older version is the planner. Upgrade ${older}.`);
   const row = ({ kind, name, target, unmet }) => element("div", "control", small(kind), element("span", "cell",
     element("b", "", short(name ?? "all keyspaces")), target ? ` → ${short(target)}` : "",
     element("small", "problem", short(unmet ?? ""))));
   const unmetFirst = state.controls.toSorted((a, b) => !a.unmet - !b.unmet);
-  return [element("h2", "", "Controls"), element("p", "problem", warning), ...capped(unmetFirst, MAX_CONTROLS, row)];
+  return [element("h2", "", "Controls"), element("p", "problem", state.controls_error ?? ""), ...capped(unmetFirst, MAX_CONTROLS, row)];
 }
 
 function members() {

@@ -7,8 +7,7 @@ use coordinator_core::{AssignmentError, Keyspace, MemberId};
 use coordinator_node::{Change, Move, Operator, PlacementError, Work};
 use serde::Serialize;
 
-use crate::inspect::controls::{ignored_by, ignored_warning};
-use crate::inspect::output::{Output, abridged, print, print_json, ranges, warn};
+use crate::inspect::output::{Output, abridged, print, print_json, ranges};
 use crate::inspect::work::WorkId;
 use crate::store_status::seconds;
 
@@ -34,7 +33,6 @@ struct Outcome<'a> {
     changed: bool,
     /// `None` if the moves couldn't be predicted.
     moves: Option<Vec<ExpectedMove<'a>>>,
-    ignored_by: &'a [String],
 }
 
 #[derive(Serialize)]
@@ -55,8 +53,6 @@ impl Apply {
         unchanged: &str,
     ) -> Result<()> {
         let placement = operator.placement();
-        // Read first, so that a failed read can't hide a successful change.
-        let ignored_by = ignored_by(operator).await?;
         let moves = match placement.preview(change.clone()).await {
             // A failed preview must not block the change, which may be what repairs the controls.
             Err(_) if !self.dry_run => None,
@@ -70,7 +66,6 @@ impl Apply {
                 dry_run: self.dry_run,
                 changed,
                 moves: moves.as_ref().map(expected),
-                ignored_by: &ignored_by,
             })?;
         } else {
             let moves = moves.unwrap_or_default();
@@ -86,9 +81,6 @@ impl Apply {
                 let header = ["KEYSPACE", "FROM", "TO", "COUNT", "WORK"];
                 self.output.table(&(), header, rows(&moves), "")?;
             }
-        }
-        if let Some(warning) = ignored_warning(&ignored_by) {
-            warn(&warning);
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ impl Screen<'_> {
         let title = if counts.is_empty() { "controls".to_owned() } else { counts.join(", ") };
 
         let mut lines = Lines::new();
-        if let Some(warning) = report.warning() {
+        if let Some(warning) = report.controls_error.clone() {
             let text = fit(&format!(" {}", readable(&warning)), self.columns);
             lines.push(Line::styled(text, self.warning_style()));
         }

@@ -82,7 +82,7 @@ pub(super) async fn import(command: &Import, store: &Target, file: &mut ExportFi
             "in_use_by": plan.users,
         }));
     }
-    report_import(&plan, &store.group, file.summary().is_backup)
+    report_import(&plan, store.group()?, file.summary().is_backup)
 }
 
 fn report_import(plan: &ImportPlan, group: &str, is_backup: bool) -> Result<()> {

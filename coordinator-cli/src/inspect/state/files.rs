@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use coordinator_node::export::ExportFile;
+use encoding_rs_io::DecodeReaderBytes;
 use tempfile::NamedTempFile;
 
 /// How every export starts.
@@ -44,7 +45,8 @@ impl Destination {
         let path = match path.metadata() {
             Ok(metadata) if metadata.is_file() => {
                 let mut start = Vec::new();
-                File::open(path)?.take(SIGNATURE.len() as u64).read_to_end(&mut start)?;
+                let text = DecodeReaderBytes::new(File::open(path)?);
+                text.take(SIGNATURE.len() as u64).read_to_end(&mut start)?;
                 // The file could even be the store itself.
                 ensure!(
                     SIGNATURE.starts_with(&start),

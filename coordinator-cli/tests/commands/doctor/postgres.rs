@@ -57,12 +57,9 @@ fn the_schema_owner_can_migrate_without_database_privileges() {
     let Some((server, app)) = server() else {
         return;
     };
-    let sql = run(&["migrate", "--print"], 0);
-    let first_step = sql.split_inclusive("$step$; end if; end $coordinator$;").next().unwrap();
-    psql(
-        &server,
-        &format!("create schema coordinator authorization app; set role app; {first_step} commit"),
-    );
+    let first_release = include_str!("../../../../tests/data/postgres-bcb5606-row.sql");
+    let as_app = "create schema coordinator authorization app; set role app;";
+    psql(&server, &first_release.replace("CREATE SCHEMA coordinator;", as_app));
     doctor(&app, 0).has("note", "schema", "at version 1");
     assert_output(&["migrate", "--backend", &app], 0, "from version 1");
 

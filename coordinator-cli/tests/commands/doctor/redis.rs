@@ -1,6 +1,6 @@
 //! Tests against standalone, replicated and clustered Redis.
 
-use coordinator_servers::{Redis, RedisProgram, in_a_cluster};
+use coordinator_servers::{Redis, RedisProgram, SENTINEL_NAME, in_a_cluster, sentinel};
 
 use crate::doctor::fixture::{assert_output, doctor, found, run, seen_member};
 use crate::lab::Lab;
@@ -102,6 +102,56 @@ fn a_primary_that_can_outlast_a_lease_is_logged_once() {
     doctor(&url, 0).has("warning", "primary", "keeps accepting writes");
 }
 
+/// I8.
+#[test]
+fn a_url_that_follows_failovers_needs_safe_replica_settings() {
+    let Some(primary) = server() else { return };
+    let (lab, watcher) = (Lab::new(), sentinel(&primary, 1, 600_000).unwrap());
+    let (password, address) = (primary.password(), primary.address());
+    let urls = [
+        format!("redis-sentinel://:{password}@{}/{SENTINEL_NAME}", watcher.address()),
+        format!("redis://:{password}@{address},localhost:{}", primary.port()),
+    ]
+    .map(|url| url + "?trust_empty_store=true");
+    let exec = |url: &str, code, part| {
+        lab.expect(&format!("exec --backend {url} --lock a -- true"), code, part)
+    };
+    let single_host = primary.url() + "?trust_empty_store=true";
+    for url in &urls {
+        exec(url, 0, "");
+    }
+
+    let _replica = Redis::replica_of(&primary, primary.port(), &[]).unwrap();
+    exec(&single_host, 0, "");
+    for url in &urls {
+        exec(url, 69, "`min-replicas-max-lag 4`");
+        doctor(url, 1).has("problem", "primary", "accept_split_brain=true");
+        for command in ["members", "export", "store"] {
+            lab.expect(&format!("{command} --backend {url}"), 0, "");
+        }
+        let accepted = format!("{url}&accept_split_brain=true");
+        exec(&accepted, 0, "");
+        doctor(&accepted, 0).has("warning", "primary", "keeps accepting writes");
+    }
+
+    // Redis rejects writes whenever the replica lags, so only check whether the command starts.
+    let is_refused = |url: &str| {
+        let mut process = lab.exec(&format!("--backend {url} --lock a --try"), "true");
+        process.end();
+        process.seen.contains("accept_split_brain")
+    };
+    ask(&primary, "CONFIG SET min-replicas-to-write 1");
+    assert!(urls.iter().all(|url| is_refused(url)));
+    ask(&primary, "CONFIG SET min-replicas-max-lag 4");
+    assert!(!urls.iter().any(|url| is_refused(url)));
+
+    ask(&primary, "CONFIG SET min-replicas-to-write 0");
+    ask(&primary, "ACL SETUSER default -config");
+    for url in &urls {
+        exec(url, 0, "");
+    }
+}
+
 /// I10.
 #[test]
 fn settings_that_contradict_the_lossless_promise_are_reported() {
@@ -126,6 +176,7 @@ fn a_url_must_name_exactly_one_primary() {
     let mut replica = Redis::replica_of(&primary, primary.port(), &[]).unwrap();
     let (first, second) = (primary.address().to_string(), replica.address());
     let url = primary.url().replace(&first, &format!("{first},{second},{first}"));
+    let url = url + "?accept_split_brain=true";
     doctor(&url, 0).has("ok", "hosts", &format!("{first} is the only primary"));
     replica.promote().unwrap();
     doctor(&url, 1).has("problem", "hosts", "2 writable primaries");

@@ -1,13 +1,13 @@
-//! A security setting is applied or reported. These warnings need no server; `tls_parity` has the rest.
+//! A security setting is applied or rejected. `tls_parity` compares certificates and modes.
 
 use std::fs;
 use std::process::Command;
 
 use coordinator_servers::Port;
-use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::command::binary;
+use crate::postgres::start_postgres;
 
 struct Machine {
     home: TempDir,
@@ -25,98 +25,119 @@ impl Machine {
         text.replace("HOST", &address).replace('~', self.home.path().to_str().unwrap())
     }
 
-    fn run(&self, arguments: &str, variable: &str) -> String {
+    fn write(&self, name: &str, text: &str) {
+        let path = self.home.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, self.expand(text)).unwrap();
+    }
+
+    fn run(&self, arguments: &str, variables: &str) -> String {
         let mut command = Command::new(binary());
         command.env_clear().env("HOME", self.home.path());
-        command.envs(variable.split_once('='));
+        command.envs(variables.split(' ').filter_map(|it| it.split_once('=')));
         let output = command.args(self.expand(arguments).split(' ')).output().unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     }
 
-    fn warnings(&self, url: &str, variable: &str) -> Vec<String> {
-        let text = self.run(&format!("doctor --json --backend {url}"), variable);
-        let report: Value = serde_json::from_str(&text).expect(&text);
-        let findings = report["findings"].as_array().unwrap().iter();
-        let warnings = findings.filter(|it| it["check"] == "tls" && it["level"] == "warning");
-        warnings.map(|it| it["found"].as_str().unwrap().into()).collect()
-    }
-
-    /// Asserts one warning in `doctor` and in the log. With `tls_strict`, there is only the `error`.
+    /// Asserts what `doctor` and other commands print. `tls_strict` must make no difference.
     #[track_caller]
-    fn assert_warns(&self, url: &str, variable: &str, words: &str, error: &str) {
-        let warnings = self.warnings(url, variable);
-        assert!(
-            matches!(&warnings[..], [one] if one.contains(words)),
-            "{url} {variable}: {warnings:?}"
-        );
-        let log = self.run(&format!("store --backend {url}"), variable);
-        assert_eq!(log.matches(&warnings[0]).count(), 1, "{log}");
-        assert!(log.contains(APPLIED) && !log.contains("hunter2"), "{log}");
-        let log = self.run(&format!("store --backend {url}&tls_strict=true"), variable);
-        assert!(log.contains(error) && !log.contains("`tls_strict=true`"), "{log}");
+    fn assert_prints(&self, url: &str, variables: &str, words: &str) {
+        for (command, suffix) in
+            [("doctor", ""), ("store", "&tls_strict=true"), ("members", "&tls_strict=false")]
+        {
+            let text = self.run(&format!("{command} --backend {url}{suffix}"), variables);
+            let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+            assert!(text.contains(words) && !text.contains("hunter2"), "{url} {variables}: {text}");
+        }
     }
 }
 
 /// The command got as far as the closed port.
-const APPLIED: &str = "cannot connect";
-const REJECTED: &str = "`tls_strict` forbids";
+const ACCEPTED: &str = "cannot connect";
 
 #[test]
-fn libpqs_variables_and_files_are_reported() {
+fn libpqs_variables_keep_the_password_from_a_server_without_tls() {
+    let Some(server) = start_postgres(&[]) else { return };
+    let (machine, url) = (Machine::new(), server.url() + "?");
+    machine.write(".postgresql/root.crt", "");
+    machine.write(".postgresql/postgresql.key", "");
+    for variables in [
+        "",
+        "PGSSLMODE=",
+        "PGSSLMODE=prefer",
+        "PGSSLMODE=disable PGSSLROOTCERT=ca.pem",
+        "PGSSLCERT=/nonexistent/postgresql.crt",
+        "PGGSSENCMODE=disable",
+    ] {
+        let text = machine.run(&format!("migrate --backend {url}"), variables);
+        assert!(text.contains("`coordinator`") && !text.contains("TLS"), "{variables}: {text}");
+    }
+
     let machine = Machine::new();
-    for (variable, error) in [
-        ("PGSSLMODE=require", APPLIED),
-        ("PGREQUIRESSL=1", APPLIED),
-        ("PGCHANNELBINDING=require", APPLIED),
-        ("PGSSLROOTCERT=missing.pem", "missing.pem"),
-        ("PGSSLCRL=revoked.pem", REJECTED),
-        ("PGREQUIREAUTH=scram-sha-256", REJECTED),
-        ("PGGSSENCMODE=require", REJECTED),
-        ("PGSSLMINPROTOCOLVERSION=TLSv1.3", REJECTED),
+    for variable in ["PGSSLMODE=require", "PGREQUIRESSL=1"] {
+        machine.assert_prints(&url, variable, "does not support TLS");
+    }
+    machine.assert_prints(&url, "PGSSLMODE=verify-full", "cannot establish a TLS connection");
+    machine.assert_prints(&format!("{url}tls=true"), "", "cannot establish a TLS connection");
+    machine.assert_prints(&url, "PGCHANNELBINDING=require", "channel binding");
+}
+
+#[test]
+fn libpqs_other_settings_are_applied_or_rejected() {
+    let (machine, url) = (Machine::new(), "postgres://app@HOST/app?");
+    machine.assert_prints(url, "PGSSLROOTCERT=missing.pem", "missing.pem");
+    for variable in [
+        "PGSSLCRL=revoked.pem",
+        "PGREQUIREAUTH=scram-sha-256",
+        "PGGSSENCMODE=require",
+        "PGSSLMINPROTOCOLVERSION=TLSv1.3",
     ] {
         let (name, _) = variable.split_once('=').unwrap();
-        machine.assert_warns("postgres://app@HOST/app?", variable, name, error);
+        machine.assert_prints(url, variable, &format!("{name} sets"));
     }
-    let folder = machine.home.path().join(".postgresql");
-    fs::create_dir(&folder).unwrap();
-    fs::write(folder.join("root.crt"), "").unwrap();
-    let url = "postgres://app@HOST/app?sslmode=require";
-    machine.assert_warns(url, "", "root.crt", "no certificates");
-}
-
-#[test]
-fn variables_that_would_change_nothing_are_not_reported() {
-    let machine = Machine::new();
     for (query, variable) in [
-        ("", "PGSSLMODE=prefer"),
-        ("", "PGSSLMODE="),
-        ("", "PGGSSENCMODE=disable"),
         ("sslmode=require", "PGSSLMODE=verify-full"),
-        ("sslmode=disable", "PGSSLROOTCERT=ca.pem"),
-        ("host=~", "PGSSLMODE=verify-full"),
+        ("", "PGSSLCERT=/dev/null PGSSLKEY=/dev/null"),
+        ("sslmode=disable", "PGSSLROOTCERT=missing.pem"),
+        ("host=~", "PGSSLMODE=verify-full PGSSLROOTCERT=missing.pem"),
     ] {
-        let warnings = machine.warnings(&format!("postgres://app@HOST/app?{query}"), variable);
-        assert!(warnings.is_empty(), "{query} {variable}: {warnings:?}");
+        machine.assert_prints(&format!("{url}{query}"), variable, ACCEPTED);
     }
+    machine.write(".postgresql/root.crt", "");
+    machine.assert_prints(&format!("{url}sslmode=require"), "", "no certificates");
 }
 
 #[test]
-fn parameters_that_promise_too_much_are_reported() {
+fn contradictory_redis_parameters_are_rejected() {
     let machine = Machine::new();
-    machine.assert_warns("rediss+unix://~/socket?", "", "`rediss`", REJECTED);
-    let twice = "rediss://HOST?tls_verify=none&tls_verify=full";
-    machine.assert_warns(twice, "", "second", REJECTED);
-    #[cfg(feature = "mysql")]
-    for query in ["ssl-ca=ca.pem", "ssl-mode=verify_ca"] {
-        machine.assert_warns(&format!("mysql://app@HOST/app?{query}"), "", "`ssl-ca`", APPLIED);
-    }
-    let report = machine.run("doctor --backend sqlite:~/db?tls_strict=true", "");
+    machine.assert_prints("rediss+unix://~/socket?", "", "not available on a Unix socket");
+    machine.assert_prints("rediss://HOST?tls_verify=none&tls_verify=full", "", "contradict");
+}
+
+#[test]
+fn sqlite_needs_no_tls() {
+    let report = Machine::new().run("doctor --backend sqlite:~/db?tls_strict=true", "");
     assert!(report.contains("not needed for a local file"), "{report}");
+}
+
+/// Prisma uses `sslcert` for the CA.
+#[cfg(feature = "mysql")]
+#[test]
+fn a_ca_in_mysqls_sslcert_is_rejected_before_connecting() {
+    let machine = Machine::new();
+    let certificate = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    machine.write("ca.pem", certificate);
+    machine.write("both.pem", &format!("{certificate}-----BEGIN PRIVATE KEY-----\n"));
+    let url = |file| format!("mysql://app@HOST/app?sslcert=~/{file}");
+    for file in ["ca.pem", "missing.pem", "ca.pem&sslaccept=strict"] {
+        machine.assert_prints(&url(file), "", "for the server's CA certificate, use `ssl-ca`");
+    }
+    machine.assert_prints(&url("both.pem"), "", ACCEPTED);
 }
 
 #[cfg(feature = "kubernetes")]
 #[test]
-fn credentials_for_a_plaintext_api_server_are_reported() {
+fn credentials_for_a_plaintext_api_server_are_rejected() {
     let (machine, url) = (Machine::new(), "kubernetes:?kubeconfig=~/config");
     let write = |user: &str| {
         let text = format!(
@@ -124,13 +145,13 @@ fn credentials_for_a_plaintext_api_server_are_reported() {
              clusters: [{{name: c, cluster: {{server: 'http://HOST'}}}}]\n\
              users: [{{name: u, user: {{{user}}}}}]"
         );
-        fs::write(machine.home.path().join("config"), machine.expand(&text)).unwrap();
+        machine.write("config", &text);
     };
     for user in ["token: hunter2", "username: app, password: hunter2"] {
         write(user);
-        machine.assert_warns(url, "", "unencrypted", REJECTED);
+        machine.assert_prints(url, "", "would go unencrypted");
     }
     // This is how `kubectl proxy` is used.
     write("");
-    assert_eq!(machine.warnings(url, ""), [""; 0]);
+    machine.assert_prints(url, "", ACCEPTED);
 }

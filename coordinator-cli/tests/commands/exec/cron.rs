@@ -4,10 +4,14 @@ mod alerts;
 mod bookkeeping;
 mod files;
 pub(crate) mod fixture;
+#[path = "../../support/job_names.rs"]
+mod job_names;
 mod load;
 mod many_jobs;
 mod on_call;
 mod output;
+mod refusals;
 mod reloads;
 mod restarts;
 mod rollouts;
+mod upgrade;

@@ -16,6 +16,8 @@ use nix::unistd::Pid;
 use crate::lab::{Lab, MAX_WAIT, Process, binary};
 
 const UNIT: &str = "coordinator-cron.service";
+/// The variable from which the service and its `--check` take their flags.
+const FLAGS: &str = "CRON_FLAGS";
 /// A job that runs until the test creates the file `finish`.
 const LONG_JOB: &str = "\
 # coordinator: name=long
@@ -48,12 +50,19 @@ fn systemd_accepts_the_unit_without_warnings() {
 fn the_unit_reloads_only_valid_files_and_lets_a_job_finish_when_stopped() {
     let host = Host::new();
     let unit = host.sample(UNIT);
-    let mut service = Process::start(host.shell(value(&unit, "ExecStart=")));
+    // The last crontab below is only valid if `--check` sees this flag too.
+    let flags = format!("{} --on-failure true", unit_flags(&unit));
+    let with_flags = |line| {
+        let mut command = host.shell(line);
+        command.env(FLAGS, &flags);
+        command
+    };
+    let mut service = Process::start(with_flags(value(&unit, "ExecStart=")));
     host.run_backup(&mut service);
     let pid = service.child.0.id();
     let reload = || {
         values(&unit, "ExecReload=").try_for_each(|line| {
-            let mut command = host.shell(line);
+            let mut command = with_flags(line);
             command.env("MAINPID", pid.to_string());
             let (succeeded, output) = run(command);
             succeeded.then_some(()).ok_or(output)
@@ -63,7 +72,7 @@ fn the_unit_reloads_only_valid_files_and_lets_a_job_finish_when_stopped() {
     host.write("crontab", "61 * * * * true\n");
     let error = reload().unwrap_err();
     assert!(error.contains("crontab:1"), "{error}");
-    host.write("crontab", LONG_JOB);
+    host.write("crontab", &format!("MAILTO=ops\n{LONG_JOB}"));
     reload().unwrap();
 
     // In this mode, systemd sends SIGTERM only to the main process.
@@ -82,7 +91,7 @@ fn the_entrypoint_reloads_and_lets_a_job_finish_as_pid_1() {
     let dockerfile = host.sample("Dockerfile");
     let mut command = host.command(&unshare);
     command.args(["-rp", "--kill-child", "--mount-proc"]);
-    command.args(container_command(&dockerfile));
+    command.args(container_command(&dockerfile)).env(FLAGS, image_flags(&dockerfile));
     let mut container = Process::start(command);
     host.run_backup(&mut container);
 
@@ -102,15 +111,22 @@ fn the_dockerfile_builds_this_package_and_validates_the_crontab() {
     assert!(minor(value(&dockerfile, "FROM rust:")) >= minor(env!("CARGO_PKG_RUST_VERSION")));
     assert!(value(&dockerfile, "RUN cargo build ").ends_with(env!("CARGO_PKG_NAME")));
     let check = format!("coordinator {}", value(&dockerfile, "RUN coordinator "));
-    let (succeeded, output) = run(host.shell(&check));
+    let build = |more_flags| {
+        let mut command = host.shell(&check);
+        command.env(FLAGS, format!("{} {more_flags}", image_flags(&dockerfile)));
+        run(command)
+    };
+    let (succeeded, output) = build("");
     assert!(succeeded && output.contains("backup"), "{output}");
+    host.write("crontab", &format!("MAILTO=ops\n{LONG_JOB}"));
+    assert!(!build("").0 && build("--on-failure true").0);
 }
 
 #[test]
 fn every_stop_timeout_outlasts_a_shutdown() {
     let unit = read(&format!("examples/deploy/{UNIT}"));
-    let words: Vec<_> = value(&unit, "ExecStart=").split(' ').collect();
-    assert_eq!(container_command(&read("examples/deploy/Dockerfile"))[1..], words[1..]);
+    assert_eq!(image_flags(&read("examples/deploy/Dockerfile")), unit_flags(&unit));
+    let words: Vec<_> = unit_flags(&unit).split(' ').collect();
     let seconds = |flag| {
         let pair = words.windows(2).find(|pair| pair[0] == flag).unwrap();
         pair[1].parse::<SignedDuration>().unwrap().as_secs()
@@ -210,6 +226,14 @@ fn values<'a>(file: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
 
 fn value<'a>(file: &'a str, prefix: &'a str) -> &'a str {
     values(file, prefix).next().unwrap_or_else(|| panic!("no line starts with `{prefix}`"))
+}
+
+fn unit_flags(unit: &str) -> &str {
+    value(unit, "Environment=\"CRON_FLAGS=").trim_end_matches('"')
+}
+
+fn image_flags(dockerfile: &str) -> &str {
+    value(dockerfile, "ENV CRON_FLAGS=").trim_matches('"')
 }
 
 fn container_command(dockerfile: &str) -> Vec<String> {

@@ -35,7 +35,9 @@ fn is_job_running(lab: &Lab) -> bool {
 }
 
 fn start_cron(lab: &Lab, command: &str, flags: &str) -> Process {
-    let crontab = format!("@every 1s echo tick\n# coordinator: name=job\n@every 1s {command}");
+    let crontab = format!(
+        "# coordinator: name=tick\n@every 1s echo tick\n# coordinator: name=job\n@every 1s {command}"
+    );
     fs::write(lab.0.path().join("crontab"), crontab).unwrap();
     let mut member = Process::start(lab.command(&format!("cron crontab --ttl 30s {flags}")));
     member.after("job began");

@@ -7,12 +7,11 @@ use std::process::Command;
 use coordinator_servers::Tool;
 use nix::sys::signal::Signal::{SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 
+use crate::exec::background::START_DAEMON;
 use crate::exec::cron::fixture::wait_for;
 use crate::exec::interruptions::Jobs;
 use crate::lab::Process;
 
-/// Starts `./job a` as a daemon, and waits until it is running.
-const START_DAEMON: &str = "(setsid ./job a 2>&1 &) | head -n 1";
 const LOCK: &str = "exec --ttl 30s --lock a";
 const CRON: &str = "cron --ttl 30s crontab";
 const MODES: [&str; 8] = [
@@ -47,7 +46,7 @@ fn assert_like_flock(endings: impl IntoIterator<Item = String>) {
 
         let jobs = Jobs::new();
         let mut exec = jobs.lab.command(LOCK);
-        exec.arg("--").arg(&bash);
+        exec.args(["--leave-daemons", "--"]).arg(&bash);
         let actual = outcome(&jobs, exec, &ending);
         if actual != expected {
             wrong.push(format!("{ending}: {actual:?} instead of {expected:?}"));
@@ -57,7 +56,7 @@ fn assert_like_flock(endings: impl IntoIterator<Item = String>) {
 }
 
 #[test]
-fn ordinary_endings_have_the_same_outcome_as_under_flock() {
+fn with_leave_daemons_ordinary_endings_have_the_same_outcome_as_under_flock() {
     let failures = [
         "set -e; timeout 0.01 cat hold; echo unreachable",
         "set -o pipefail; yes | grep -q y",
@@ -70,7 +69,7 @@ fn ordinary_endings_have_the_same_outcome_as_under_flock() {
     assert_like_flock(failures.map(String::from).into_iter().chain(exits));
 }
 
-/// Starts a program whose first run starts a daemon and then runs `ending`.
+/// Starts a program whose first run starts a daemon and then runs `ending`. Daemons may stay.
 fn start(jobs: &Jobs, mode: &str, ending: &str) -> Process {
     let program = format!(
         "#!/bin/sh\nmkdir once 2> /dev/null || {{ echo '<again>'; exec cat hold; }}\n\
@@ -81,7 +80,9 @@ fn start(jobs: &Jobs, mode: &str, ending: &str) -> Process {
     fs::write(jobs.path("crontab"), crontab).unwrap();
     let mut command = jobs.lab.command(mode);
     command.args(["--drain-timeout", "100ms"]);
-    command.args((mode != CRON).then_some("./program"));
+    if mode != CRON {
+        command.args(["--leave-daemons", "./program"]);
+    }
     Process::start(command)
 }
 
@@ -159,9 +160,6 @@ fn a_daemon_that_is_left_running_is_named_in_the_log() {
         let pid = member.after("server=");
         let message = member.after("the program exited and left");
         assert!(message.contains(&format!("`server` (PID {pid})")), "{message}");
-        let is_service =
-            ["--elect", "--shards", "--dense", "--items"].iter().any(|it| mode.contains(it));
-        assert_eq!(message.contains("foreground"), is_service, "{mode}: {message}");
         member.child.signal(SIGTERM);
         member.end();
     }
@@ -175,54 +173,6 @@ fn a_daemon_that_is_started_under_a_lock_is_not_logged() {
     let mut deploy = jobs.lab.exec("--lock a --ttl 30s --backend sqlite:fleet.db", START_DAEMON);
     assert!(deploy.end().success() && jobs.is_running("a"));
     assert!(!deploy.seen.contains("coordinator:"), "{}", deploy.seen);
-}
-
-/// The modes that run a job, instead of a server.
-const JOB_MODES: [&str; 5] = [
-    LOCK,
-    "exec --ttl 30s --semaphore a --limit 1",
-    "exec --ttl 30s --read-lock a",
-    "exec --ttl 30s --write-lock a",
-    "exec --ttl 30s --every 1s --name a",
-];
-
-#[test]
-fn a_failed_job_warns_of_the_work_that_it_leaves_but_not_of_agents() {
-    for mode in JOB_MODES {
-        for (ending, code) in
-            [("trap 'exit 1' INT; kill -INT $$", 1), ("exec timeout 0.01 cat hold", 124)]
-        {
-            let jobs = Jobs::new();
-            for name in ["migrate", "ssh-agent"] {
-                jobs.lab.script(
-                    name,
-                    &format!(
-                        "#!/bin/sh\nexec 3< hold; echo {name}=$$; exec >&- 2>&-; read line <&3"
-                    ),
-                );
-            }
-            let leave = "for it in migrate ssh-agent; do (setsid ./$it 2>&1 &) | cat; done";
-            let mut member =
-                start(&jobs, &format!("{mode} --quiet"), &format!("{leave}; {ending}"));
-            let pid = member.after("migrate=");
-            let warning = member.after("the program failed and left");
-            assert!(warning.contains(&format!("`migrate` (PID {pid})")), "{warning}");
-            assert!(warning.contains("--kill-descendants"), "{warning}");
-            assert!(!warning.contains("ssh-agent"), "{warning}");
-            expect_failure(&mut member, mode, code);
-            assert!(jobs.is_running("a"), "{mode}: {ending}");
-        }
-    }
-}
-
-#[test]
-fn a_failed_job_that_leaves_only_an_agent_is_not_logged() {
-    let jobs = Jobs::new();
-    jobs.lab.script("ssh-agent", "#!/bin/sh\n./job a; :");
-    let script = "(setsid ./ssh-agent 2>&1 &) | head -n 1; cat hold & exit 1";
-    let mut deploy = jobs.lab.exec("--lock a --ttl 30s --quiet", script);
-    assert!(deploy.end().code() == Some(1) && jobs.is_running("a"));
-    assert!(!deploy.seen.contains("and left"), "{}", deploy.seen);
 }
 
 /// W12.
@@ -272,7 +222,7 @@ fn processes_that_end_with_the_program_are_not_named_as_daemons() {
     for ending in ["exit 0", "exit 1", "exit 143"] {
         let jobs = Jobs::new();
         let script = format!("cat hold & {ending}");
-        let mut leader = jobs.lab.exec("--elect a --ttl 30s", &script);
+        let mut leader = jobs.lab.exec("--elect a --ttl 30s --drain-timeout 100ms", &script);
         leader.end();
         assert!(!leader.seen.contains("and left"), "{}", leader.seen);
     }

@@ -51,18 +51,13 @@ enum Interruption {
     ToCommand(Signal),
     /// The program handles a forwarded signal by exiting with 0.
     Trapped(Signal),
-    /// The program handles a SIGTERM that the supervisor didn't see by exiting with 1.
-    TrappedDirectly,
     WatchdogKilled,
     Suspension,
     LostStore,
-    /// The program succeeds without being interrupted.
-    Nothing,
 }
 
 use Interruption::{
-    LostStore, Nothing, Suspension, ToCommand, ToProgram, ToSupervisor, Trapped, TrappedDirectly,
-    WatchdogKilled,
+    LostStore, Suspension, ToCommand, ToProgram, ToSupervisor, Trapped, WatchdogKilled,
 };
 
 impl Interruption {
@@ -73,36 +68,22 @@ impl Interruption {
             ToCommand(SIGTERM),
             Trapped(SIGHUP),
             Trapped(SIGQUIT),
-            TrappedDirectly,
             WatchdogKilled,
             Suspension,
             LostStore,
-            Nothing,
         ];
         let sent = signals.into_iter().flat_map(|it| [ToSupervisor(it), ToProgram(it)]);
         sent.chain(others)
     }
 
-    /// Returns whether a job keeps running, as the manual says it does.
-    fn spares(self, job: &str) -> bool {
-        let is_orphaned_daemon = ["daemon", "limits", "su-daemon"].contains(&job);
-        match self {
-            Nothing => is_orphaned_daemon || ["timeout", "setsid", "su"].contains(&job),
-            TrappedDirectly => is_orphaned_daemon,
-            _ => false,
-        }
-    }
-
     /// Returns the end of the program, which prints the ID of the process to signal.
     fn script(self) -> String {
         let idle = "echo target=$$; exec cat <&8";
-        let trap =
-            |code, signal| format!("trap 'exit {code}' {signal}; cat <&8 & echo target=$$; wait");
         match self {
             ToCommand(_) => format!("sh -c '{idle}'; exit $?"),
-            Trapped(signal) => trap(0, signal as i32),
-            TrappedDirectly => trap(1, SIGTERM as i32),
-            Nothing => format!("sh -c '{idle}'; exit 0"),
+            Trapped(signal) => {
+                format!("trap 'exit 0' {}; cat <&8 & echo target=$$; wait", signal as i32)
+            }
             _ => idle.into(),
         }
     }
@@ -163,7 +144,8 @@ fn write_program(lab: &Lab, starts: &[Start], interruption: Interruption) {
     lab.script("program", &(program + &interruption.script()));
     let nested = "exec --backend sqlite:$1.db --ttl 30s --lock \"$@\"";
     lab.script("exec", &format!("#!/bin/sh\nexec '{}' {nested}", binary()));
-    fs::write(lab.0.path().join("crontab"), "@every 1s exec ./program").unwrap();
+    fs::write(lab.0.path().join("crontab"), "# coordinator: name=job\n@every 1s exec ./program")
+        .unwrap();
 }
 
 fn start_member(lab: &Lab, wrapper: &str, mode: &str, ttl: &str) -> Process {
@@ -195,7 +177,6 @@ fn survivors(wrapper: &str, mode: &str, starts: &[Start], interruption: Interrup
     match interruption {
         ToSupervisor(signal) | Trapped(signal) => holder.child.signal(signal),
         ToProgram(signal) | ToCommand(signal) => kill(target, signal).unwrap(),
-        TrappedDirectly | Nothing => kill(target, SIGTERM).unwrap(),
         WatchdogKilled => kill(helper(&holder, "lease-watchdog"), SIGKILL).unwrap(),
         Suspension => suspend_between_transactions(lab, &holder),
         LostStore => {
@@ -226,11 +207,8 @@ fn check(starts: &[Start], cases: impl IntoIterator<Item = (&'static str, Interr
     let mut wrong = String::new();
     for (mode, interruption) in cases {
         let found = survivors(&wrapper, mode, &starts, interruption);
-        for (job, _) in &starts {
-            let survived = found.lines().any(|it| it == *job);
-            if survived != interruption.spares(job) {
-                writeln!(wrong, "{mode}, {interruption:?}, {job}: survived={survived}").unwrap();
-            }
+        for job in found.lines() {
+            writeln!(wrong, "{mode}, {interruption:?}: {job} survived").unwrap();
         }
     }
     assert!(wrong.is_empty(), "\n{wrong}");
@@ -264,11 +242,9 @@ mod extended {
     fn every_interruption_is_safe_in_every_mode() {
         let has_second_run = |&(mode, interruption): &(&str, _)| match interruption {
             // A finished item doesn't run again.
-            Nothing | Trapped(_) if mode.contains("--items") => false,
-            // `cron` forwards no signals, and waits for the jobs after an ordinary exit.
-            ToSupervisor(SIGHUP | SIGUSR1 | SIGUSR2) | Nothing | Trapped(_) | TrappedDirectly => {
-                mode != CRON
-            }
+            Trapped(_) if mode.contains("--items") => false,
+            // `cron` forwards no signals.
+            ToSupervisor(SIGHUP | SIGUSR1 | SIGUSR2) | Trapped(_) => mode != CRON,
             _ => true,
         };
         let cases = Interruption::all().flat_map(|it| OTHER_MODES.map(|mode| (mode, it)));

@@ -162,8 +162,10 @@ fn a_command_can_list_an_invalid_name_or_nothing() {
 fn a_bad_source_fails_at_startup() {
     for (source, list, advice) in [
         (FILE, &b""[..], "the file is empty"),
+        (FILE, &b"\xef\xbb\xbf"[..], "the file is empty"),
         (FILE, b"a\nb\tc", "line 2: the name contains a tab"),
-        (FILE, b"caf\xe9", "line 1: the name is not valid UTF-8"),
+        (FILE, b"caf\xe9", "line 1 is not valid UTF-8"),
+        (COMMAND, b"caf\xe9", "line 1: the name is not valid UTF-8"),
         (FILE, &[b'x'; 401], "the limit is 400"),
         (COMMAND, b"a\0b\0", "one name per line"),
         ("--items-file missing", b"", "`missing`: No such file"),

@@ -32,9 +32,11 @@ fn a_standby_takes_over_with_a_higher_token() {
 fn unscheduled_jobs_exit_with_their_program_and_leave_no_processes() {
     for job in ["--elect a", "--lock a", "--shards a --count 2", "--dense a"] {
         let lab = Lab::new();
-        assert_eq!(lab.exec(job, "sleep 100 & exit 7").end().code(), Some(7));
+        // Under a lock, the child is awaited.
+        let seconds = if job == "--lock a" { 1 } else { 100 };
+        assert_eq!(lab.exec(job, &format!("sleep {seconds} & exit 7")).end().code(), Some(7));
         assert_eq!(lab.exec(job, "kill -9 $$").end().code(), Some(137));
-        assert_eq!(fs::read_dir(&lab.0).unwrap().count(), 1, "only the store should remain");
+        lab.assert_only_the_store_remains();
     }
 }
 
@@ -204,7 +206,7 @@ fn a_program_with_an_at_sign_runs_and_an_empty_log_filter_hides_nothing() {
     let mut command = lab.command("exec --lock job -- ./sh@prod -c true");
     command.env("COORDINATOR_LOG", "");
     let mut process = Process::start(command);
-    process.after("this machine only");
+    process.after("does not exist; creating it");
     assert!(process.end().success());
 }
 

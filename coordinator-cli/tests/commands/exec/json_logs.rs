@@ -19,7 +19,7 @@ fn message(log: &str, part: &str) -> Value {
 #[test]
 fn a_failed_run_has_a_level_a_time_and_a_schedule() {
     let lab = Lab::new();
-    lab.script("crontab", "MAILTO=ops\n# coordinator: name=job\n@every 1s false");
+    lab.script("crontab", "RANDOM_DELAY=5\n# coordinator: name=job\n@every 1s false");
     for words in ["cron crontab", "exec -q --every 1s --name job false"] {
         let mut member = Process::start(lab.command(&format!("--log-format json {words}")));
         member.after("failed after");

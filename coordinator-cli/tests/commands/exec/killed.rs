@@ -144,7 +144,8 @@ fn cron_releases_the_leases_of_all_running_jobs() {
     let lab = Lab::new();
     // A job only holds a lease while it runs.
     fs::write(lab.0.path().join("job"), "echo ready; sleep 1000").unwrap();
-    let crontab = "* * * * * * sh job a\n* * * * * * sh job b\n";
+    let crontab =
+        "# coordinator: name=a\n@every 1s sh job a\n# coordinator: name=b\n@every 1s sh job b\n";
     fs::write(lab.0.path().join("crontab"), crontab).unwrap();
     let cron = format!("cron {} crontab", options(SQLITE, "--member doomed"));
     let mut leader = Process::start(lab.command(&cron));

@@ -2,10 +2,10 @@
 #![cfg(target_os = "linux")]
 
 use std::fs;
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::os::unix::process::ExitStatusExt as _;
 
 use coordinator_servers::Tool;
-use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
+use nix::sys::signal::Signal::SIGTERM;
 
 use crate::exec::interruptions::Jobs;
 use crate::exec::killed::helper;
@@ -24,7 +24,7 @@ fn ctrl_c_only_stops_the_calling_script_and_daemons_if_it_kills_the_program() {
     let terminal = "import pty, signal, sys
 for it in signal.SIGINT, signal.SIGQUIT: signal.signal(it, signal.SIG_DFL)
 pty.spawn(sys.argv[1:])";
-    let script = r#""$0" exec --lock a --ttl 30s -- sh -c "$1"; echo "code=$?""#;
+    let script = r#""$0" exec --lock a --ttl 30s --leave-daemons -- sh -c "$1"; echo "code=$?""#;
     let prelude = "(setsid ./job a < /dev/null 2>&1 &) | head -n 1; read line";
     // Like `psql`, this program clears the line and carries on.
     let handles =
@@ -38,6 +38,8 @@ pty.spawn(sys.argv[1:])";
         (handles(3), CTRL_BACKSLASH, Some("3"), true),
         (handles(130), CTRL_C, Some("130"), false),
         ("echo ready; read b; exit 130".into(), "\n", Some("130"), false),
+        // Once the program has exited, Ctrl-C goes to `exec` again, and ends its wait.
+        ("sleep 1000 & exit 0".into(), CTRL_C, None, true),
     ] {
         for shell in ["sh".as_ref(), bash.as_os_str()] {
             let jobs = Jobs::new();
@@ -46,7 +48,7 @@ pty.spawn(sys.argv[1:])";
             command.args(["-c", script, &binary(), &format!("{prelude}; {program}")]);
             let mut process = Process::start(command);
             process.send("one\n");
-            process.after("ready");
+            process.after(if program.contains("ready") { "ready" } else { "while waiting for" });
             process.send(keys);
             process.end();
             let seen = &process.seen;
@@ -74,7 +76,8 @@ fn a_signal_to_the_programs_parent_reaches_the_supervisor() {
 #[test]
 fn the_watchdog_has_neither_the_command_nor_the_variables_of_a_job() {
     let lab = Lab::new();
-    let crontab = "WORD=distinctive\n@every 1s echo $WORD distinctive; sleep 1000";
+    let crontab =
+        "WORD=distinctive\n# coordinator: name=job\n@every 1s echo $WORD distinctive; sleep 1000";
     fs::write(lab.0.path().join("crontab"), crontab).unwrap();
     let mut member = Process::start(lab.command("cron crontab --ttl 30s"));
     member.after("distinctive distinctive");
@@ -83,17 +86,4 @@ fn the_watchdog_has_neither_the_command_nor_the_variables_of_a_job() {
         let text = fs::read_to_string(format!("/proc/{watchdog}/{file}")).unwrap();
         assert!(!text.contains("distinctive"), "{text}");
     }
-}
-
-#[test]
-fn the_watchdog_still_serves_a_supervisor_that_starts_the_program_itself() {
-    let lab = Lab::new();
-    let mut program = lab.program("cat");
-    program.process_group(0);
-    let mut program = Process::start(program);
-    let mut watchdog = lab.program(binary());
-    watchdog.arg0("lease-watchdog");
-    watchdog.args([&program.child.0.id().to_string(), "folder"]);
-    assert!(Process::start(watchdog).end().success());
-    assert_eq!(program.end().signal(), Some(SIGKILL as i32));
 }

@@ -150,7 +150,7 @@ fn a_cron_job_that_is_due_while_redis_restarts_empty_runs_late() {
         return;
     };
     let lab = Lab::new();
-    let crontab = "@every 6s echo job-due=$COORDINATOR_DUE";
+    let crontab = "# coordinator: name=job\n@every 6s echo job-due=$COORDINATOR_DUE";
     std::fs::write(lab.0.path().join("crontab"), crontab).unwrap();
     let mut command = lab.command("cron crontab --ttl 30s");
     command.env("COORDINATOR_URL", url);

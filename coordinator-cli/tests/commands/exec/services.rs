@@ -295,7 +295,7 @@ assert prctl({PR_SET_SECCOMP}, word(2), program) == 0"#
         return;
     };
     let lab = Lab::new();
-    fs::write(lab.0.path().join("crontab"), "@yearly true").unwrap();
+    fs::write(lab.0.path().join("crontab"), "# coordinator: name=job\n@yearly true").unwrap();
     for words in ["exec --lock a true", "exec --elect a true", "cron crontab"] {
         let mut command = lab.program("sh");
         command.args(["-c", &wrapper, "sh", &binary()]);

@@ -1,18 +1,6 @@
-//! Tests the default store and command-line conventions.
+//! Tests command-line conventions.
 
 use crate::lab::{Lab, binary};
-
-#[test]
-fn the_default_store_is_in_the_state_directory_and_logged_once() {
-    let lab = Lab::new();
-    let text = lab.expect("exec --lock a true", 0, ".local/state/coordinator/coordinator.db");
-    assert_eq!(text.lines().count(), 1, "{text}");
-    let state = lab.0.path().join("100% odd?");
-    let output =
-        lab.command("exec -q --lock a true").env("XDG_STATE_HOME", &state).output().unwrap();
-    assert!(output.status.success());
-    assert!(state.join("coordinator/coordinator.db").exists());
-}
 
 #[test]
 fn store_errors_set_the_exit_code_and_hide_passwords() {

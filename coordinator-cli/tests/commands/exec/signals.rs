@@ -84,7 +84,7 @@ fn a_killed_supervisor_leaves_no_process_and_no_file() {
     process.after("ready");
     process.child.signal(SIGKILL);
     process.end();
-    assert_eq!(std::fs::read_dir(&lab.0).unwrap().count(), 1, "only the store should remain");
+    lab.assert_only_the_store_remains();
 }
 
 #[cfg(target_os = "linux")]

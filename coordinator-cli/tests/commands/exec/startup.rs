@@ -39,11 +39,6 @@ fn waiting_for_store(lab: &Lab, url: &str, words: &str) -> Process {
 }
 
 #[test]
-fn quiet_mode_still_warns_that_the_store_is_local() {
-    Lab::new().expect("exec -q --lock a true", 0, "this machine only");
-}
-
-#[test]
 fn quiet_mode_is_silent_if_the_lock_is_busy() {
     let (lab, lock) = (Lab::new(), "--backend sqlite:a.db --ttl 30s --lock a");
     let mut holder = lab.exec(lock, "echo ready; cat");

@@ -131,7 +131,8 @@ fn an_unstoppable_daemon_does_not_keep_the_lock_after_an_ordinary_exit() {
             return;
         };
         let lock = format!("exec {STORE} --ttl 600s --lock a");
-        command.args(lock.split(' ')).args(["--", "sh", "-c"]);
+        command.args(lock.split(' ')).args((code != 0).then_some("--leave-daemons"));
+        command.args(["--", "sh", "-c"]);
         command.arg(format!("setsid setpriv --reuid 65534 ./job a & read line; exit {code}"));
         let mut holder = Process::start(command);
         holder.after("<a> began");

@@ -64,6 +64,25 @@ async fn using_the_applications_schema_comes_with_a_warning() {
     separate.assert_output("migrate", 0, "`coordinator`").await;
 }
 
+/// Prisma's URL would otherwise start a second fleet beside the one in the default schema.
+#[tokio::test]
+async fn only_migrate_installs_into_a_schema_with_other_tables() {
+    let Some(server) = start_postgres(&[]) else {
+        return;
+    };
+    psql(&server, "create table users ()");
+    let fleet = Fleet::at(server.url() + "?schema=public&trust_empty_store=true");
+    fleet
+        .assert_outputs(&[
+            ("exec --lock a -- true", 69, "append `&schema=coordinator`"),
+            ("status", 69, "append `&schema=coordinator`"),
+            ("doctor", 1, "has other tables"),
+            ("migrate", 0, "created schema `public`"),
+            ("exec --lock a -- true", 0, ""),
+        ])
+        .await;
+}
+
 #[tokio::test]
 async fn redis_accepts_the_urls_of_other_libraries() {
     let Some(program) = found("redis-bin", RedisProgram::find()) else {

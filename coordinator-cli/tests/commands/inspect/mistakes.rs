@@ -42,10 +42,6 @@ async fn an_empty_group_is_explained() {
     for (line, code, part) in COMMANDS {
         fleet.assert_output(line, code, part).await;
     }
-    for (line, code) in [("leaders", 0), ("leader x", 1), ("resign x", 1)] {
-        let note = "elections by vote aren't listed";
-        fleet.assert_output(line, code, note).await;
-    }
     fleet.assert_output("migrate", 0, "").await;
     assert_eq!(fleet.assert_output("leaders --json", 0, "").await, "[]\n");
 }

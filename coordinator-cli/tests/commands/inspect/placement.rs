@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use coordinator_core::{
-    FencingToken, Instance, Join, Position, Routing, ShardId, StoredCheckpoint, Swap,
-};
+use coordinator_core::{FencingToken, Position, Routing, ShardId, StoredCheckpoint, Swap};
 use coordinator_node::{Node, ShardConfig};
 use futures_util::future::join_all;
 use serde_json::json;
@@ -29,7 +27,7 @@ async fn a_cordon_moves_what_its_dry_run_predicted() {
         .collect();
     assert_eq!(
         fleet.json("cordon a --dry-run").await,
-        json!({"dry_run": true, "changed": false, "moves": moves, "ignored_by": []})
+        json!({"dry_run": true, "changed": false, "moves": moves})
     );
     fleet
         .assert_outputs(&[
@@ -105,22 +103,6 @@ async fn unknown_names_require_force_and_their_controls_can_be_removed() {
             ("uncordon z", 0, "uncordoned z"),
         ])
         .await;
-}
-
-#[tokio::test]
-async fn members_that_would_ignore_controls_are_named() {
-    let fleet = Fleet::new();
-    let _a = fleet.worker("a").await;
-    let members = coordinator_node::connect(&fleet.url).await.unwrap().members.unwrap();
-    // A default profile advertises the oldest format.
-    let mut join =
-        Join::new(GROUP.into(), "old".into(), Instance::from_random(1), Duration::from_secs(30));
-    join.profile.keyspaces.insert("orders".into());
-    members.join(&join).await.unwrap();
-    assert_eq!(fleet.json("freeze").await["ignored_by"], json!(["old"]));
-    for line in ["cordon a --dry-run", "controls", "status"] {
-        fleet.assert_output(line, 0, "upgrade old").await;
-    }
 }
 
 #[tokio::test]

@@ -178,40 +178,30 @@ async fn inspection_works_for_a_read_only_postgres_role_and_on_a_standby() {
 }
 
 #[tokio::test]
-async fn inspection_writes_nothing_to_any_released_postgres_schema() {
-    const DUMPS: [&str; 4] = [
-        include_str!("../../../../tests/data/postgres-bcb5606-advisory.sql"),
-        include_str!("../../../../tests/data/postgres-bcb5606-row.sql"),
-        include_str!("../../../../tests/data/855debd/postgres.sql"),
-        include_str!("../../../../tests/data/39d64bfd/postgres.sql"),
-    ];
+async fn inspection_writes_nothing_to_the_last_releases_postgres_schema() {
+    const DUMP: &str = include_str!("../../../../tests/data/c8108338/postgres.sql");
     const REVIVE: &str = "
         update coordinator.row_lease set released = false, expires_at = now() + '1 hour';
-        update coordinator.fence set released = false;
-        update coordinator.beat set at = now() + '1 hour';
         update coordinator.member set ended_at = null, expires_at = now() + '1 hour';
         delete from coordinator.session_marker";
     let Some(postgres) = start_postgres(&[("autovacuum", "off")]) else {
         return;
     };
     let fleet = Fleet::at(postgres.url() + "?max_ttl_seconds=900");
-    for dump in DUMPS {
-        psql(&postgres, dump);
-        psql(&postgres, REVIVE);
-        let before = psql(&postgres, NEXT_TRANSACTION);
-        fleet
-            .assert_outputs(&[
-                ("leaders --group shop", 0, "leader ann "),
-                ("leader leader --group shop", 0, "ann"),
-                ("members --group shop", 0, "bob"),
-                ("checkpoint list --group shop", 0, "order 2"),
-                ("status --group shop", 0, "orders"),
-                ("store", 0, "no new leases"),
-            ])
-            .await;
-        assert_eq!(psql(&postgres, NEXT_TRANSACTION), before);
-        psql(&postgres, "drop schema coordinator cascade");
-    }
+    psql(&postgres, DUMP);
+    psql(&postgres, REVIVE);
+    let before = psql(&postgres, NEXT_TRANSACTION);
+    fleet
+        .assert_outputs(&[
+            ("leaders --group shop", 0, "leader ann "),
+            ("leader leader --group shop", 0, "ann"),
+            ("members --group shop", 0, "bob"),
+            ("checkpoint list --group shop", 0, "order 2"),
+            ("status --group shop", 0, "orders"),
+            ("store", 0, "no new leases"),
+        ])
+        .await;
+    assert_eq!(psql(&postgres, NEXT_TRANSACTION), before);
 }
 
 /// I1, I4.

@@ -155,11 +155,10 @@ async fn max_ttl_can_be_raised_on_redis() {
 async fn max_ttl_can_be_raised(url: String) {
     const LONG_LOCK: &str = "exec --lock a --try --ttl 100s /bin/echo locked";
     let mut fleet = Fleet::at(format!("{url}max_ttl_seconds=30"));
-    let start = async |fleet: &Fleet, name, version| {
-        let builder = fleet.builder(name).metadata("version", version);
-        builder.ttl(Duration::from_secs(20)).start().await.unwrap()
+    let start = async |fleet: &Fleet, name| {
+        fleet.builder(name).ttl(Duration::from_secs(20)).start().await.unwrap()
     };
-    drop(start(&fleet, "first", "").await.shutdown().await);
+    drop(start(&fleet, "first").await.shutdown().await);
     fleet
         .assert_outputs(&[
             ("store max-ttl 30s", 0, "already 30s"),
@@ -171,21 +170,12 @@ async fn max_ttl_can_be_raised(url: String) {
         .await;
 
     fleet.url = format!("{url}max_ttl_seconds=100");
-    let _current = start(&fleet, "current", "exec 0.1.10").await;
-    let _application = start(&fleet, "application", "0.0.1").await;
-    let old = start(&fleet, "old", "cron 0.1.2").await;
+    let _running = start(&fleet, "running").await;
     fleet
         .assert_outputs(&[
             (LONG_LOCK, 1, "store max-ttl"),
             ("doctor", 0, "run `coordinator store max-ttl 100s`"),
-            ("store max-ttl 100s", 1, "stop working: old; upgrade"),
-            ("store lossless on", 0, "may not report a lost write: old;"),
-            ("store max-ttl 60s --force", 0, "from 30s to 60s"),
-        ])
-        .await;
-    drop(old.shutdown().await);
-    fleet
-        .assert_outputs(&[
+            ("store max-ttl 60s", 0, "from 30s to 60s"),
             ("store max-ttl 100s", 0, "from 60s to 100s"),
             ("store --json", 0, r#""max_ttl_seconds":100"#),
             (LONG_LOCK, 0, "locked"),

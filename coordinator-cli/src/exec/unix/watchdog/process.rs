@@ -1,7 +1,7 @@
 //! The code that runs in the watchdog process. It forks, so it must never start a thread.
 
 use std::env::ArgsOs;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
@@ -16,11 +16,12 @@ use nix::unistd::{Pid, getpgid};
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::WithOrigin;
 
-use super::protocol::{EMPTY, read_deadline, read_launch};
+use super::protocol::{DAEMON, EMPTY, REPORT_DAEMON, SPARE_DAEMONS, read_deadline, read_launch};
 use crate::exec::unix::alarm::{Alarm, Wakeup, now};
 use crate::exec::unix::children::{POLL, poll_intervals};
 use crate::exec::unix::descendants::{
-    children_of, is_work, kill_all, untracked_reason, with_descendants,
+    children_of, is_agent, is_daemon, is_detached, is_work, kill_all, untracked_reason,
+    with_descendants,
 };
 use crate::exec::unix::folder::WATCHDOG_SOCKET;
 use crate::exec::unix::mark::{Mark, find_marked};
@@ -46,29 +47,11 @@ pub(in crate::exec::unix) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitC
         nix::sys::prctl::set_child_subreaper(true)?;
     }
     let folder = arguments.next_back().context("missing watchdog argument")?;
-    if let Some(group) = arguments.next() {
-        watch_sibling(Pid::from_raw(group.to_string_lossy().parse()?));
-    } else if let Ok(parent) = Parent::start(folder.as_ref()) {
+    if let Ok(parent) = Parent::start(folder.as_ref()) {
         parent.run();
     }
     fs::remove_dir_all(folder).ok();
     Ok(ExitCode::SUCCESS)
-}
-
-/// Serves a supervisor of version 0.1.3 or earlier, which starts the program itself.
-fn watch_sibling(group: Pid) {
-    let wait = || {
-        // Read unbuffered, because `poll` would not see buffered data.
-        let pipe = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-        let alarm = Alarm::new();
-        let mut deadline = Duration::ZERO;
-        while alarm.wait(pipe.as_fd(), None, deadline)? == Wakeup::Input {
-            deadline = read_deadline(&pipe)?;
-        }
-        anyhow::Ok(())
-    };
-    wait().ok();
-    killpg(group, Signal::SIGKILL).ok();
 }
 
 struct Parent {
@@ -80,6 +63,10 @@ struct Parent {
     program: Pid,
     mark: Option<Mark>,
     has_program_exited: bool,
+    spares_daemons: bool,
+    /// The wait status of the last daemon that failed after the program exited, or 0. A success
+    /// doesn't replace it, because a crashed server's workers may still exit cleanly.
+    daemon_status: i32,
 }
 
 impl Parent {
@@ -111,6 +98,8 @@ impl Parent {
             program: forked?,
             mark: launch.mark(),
             has_program_exited: false,
+            spares_daemons: false,
+            daemon_status: 0,
         })
     }
 
@@ -118,6 +107,8 @@ impl Parent {
     fn run(mut self) {
         // Treat EOF and errors like a missed deadline.
         let is_connected = self.wait_for_deadline().is_ok();
+        // A dead supervisor can't tell the user which daemons are left.
+        self.spares_daemons &= is_connected;
         self.kill_everything();
         // If we exited first, the supervisor would assume that we had been killed.
         if is_connected && self.socket.set_nonblocking(false).is_ok() {
@@ -132,7 +123,13 @@ impl Parent {
             let socket = self.socket.as_fd();
             let signals = self.signals.get_read().as_fd();
             match self.alarm.wait(socket, Some(signals), self.deadline)? {
-                Wakeup::Input => self.deadline = read_deadline(&self.socket)?,
+                Wakeup::Input => match read_deadline(&self.socket)? {
+                    SPARE_DAEMONS => self.spares_daemons = untracked_reason().is_none(),
+                    REPORT_DAEMON => {
+                        self.socket.write_all(&(DAEMON | self.daemon_status).to_ne_bytes())?;
+                    }
+                    deadline => self.deadline = deadline,
+                },
                 Wakeup::Signal => self.handle_signals()?,
                 Wakeup::Deadline => return Ok(()),
             }
@@ -156,12 +153,23 @@ impl Parent {
             }
         }
 
+        // A process's session and name are gone once it has been reaped.
+        let mut daemons = Vec::new();
+        if self.has_program_exited {
+            daemons = children_of(Pid::this()).unwrap_or_default();
+            daemons.retain(|&child| is_daemon(child) && !is_agent(child));
+        }
         let mut reports = Vec::new();
         let mut reap = || {
             while let Some((pid, status)) = rustix::process::wait(POLL)? {
                 if !self.has_program_exited && pid.as_raw_pid() == self.program.as_raw() {
                     self.has_program_exited = !status.stopped();
                     reports.extend(status.as_raw().to_ne_bytes());
+                } else if !status.stopped()
+                    && status.as_raw() != 0
+                    && daemons.contains(&Pid::from_raw(pid.as_raw_pid()))
+                {
+                    self.daemon_status = status.as_raw();
                 }
             }
             Ok(())
@@ -174,7 +182,7 @@ impl Parent {
 
     fn kill_everything(&mut self) {
         let is_reused = self.has_program_exited && kill(self.program, None) != Err(Errno::ESRCH);
-        if !is_reused {
+        if !is_reused && !self.spares_daemons {
             killpg(self.program, Signal::SIGKILL).ok();
         }
         let mut has_warned = false;
@@ -198,6 +206,7 @@ impl Parent {
         }
     }
 
+    /// Returns the processes that must still be killed.
     fn remaining(&self) -> io::Result<Vec<Pid>> {
         if untracked_reason().is_some() {
             let mut found = find_marked(&self.mark.into_iter().collect(), &[]);
@@ -207,7 +216,7 @@ impl Parent {
             return Ok(found);
         }
         let mut roots = children_of(Pid::this())?;
-        roots.retain(|&root| is_work(root));
+        roots.retain(|&root| is_work(root) && !(self.spares_daemons && is_detached(root)));
         Ok(with_descendants(roots))
     }
 }

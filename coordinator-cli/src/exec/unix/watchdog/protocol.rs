@@ -3,6 +3,7 @@
 //! The supervisor sends a [`Launch`], followed by deadlines. Deadlines are absolute times, so a
 //! delayed read can't extend them. The watchdog responds with 32-bit numbers: the program's process
 //! ID or a negated error number, then each of the program's wait statuses, and finally [`EMPTY`].
+//! Once the program has exited, the supervisor can also send requests, as impossible deadlines.
 //!
 //! Outside Linux, an upgrade can pair a running supervisor with a newer watchdog.
 
@@ -13,6 +14,13 @@ use crate::exec::unix::launcher::Launch;
 
 /// Reports that the watchdog has no children left.
 pub(super) const EMPTY: i32 = -1;
+/// Marks a wait status as the response to [`REPORT_DAEMON`].
+pub(super) const DAEMON: i32 = 1 << 30;
+
+/// Asks the watchdog to leave daemons running if the deadline passes.
+pub(super) const SPARE_DAEMONS: Duration = Duration::from_nanos(1);
+/// Asks for the wait status of the last daemon that failed after the program exited, or 0.
+pub(super) const REPORT_DAEMON: Duration = Duration::from_nanos(2);
 
 /// In the watchdog's own arguments and environment, a job's command would match `pkill -f`, and its
 /// `LD_PRELOAD` would affect the watchdog.

@@ -23,7 +23,10 @@ fn run_job(lab: &Lab) {
 
 #[test]
 fn the_last_attempt_promises_no_retry() {
-    for crontab in ["@every 1s ./missing", "# coordinator: retries=3\n@every 1s false"] {
+    for crontab in [
+        "# coordinator: name=job\n@every 1s ./missing",
+        "# coordinator: name=job retries=3\n@every 1s false",
+    ] {
         let lab = Lab::new();
         let alert = start(&lab, crontab, ALERT).after("alert ");
         assert!(alert.starts_with("false"), "{crontab}: {alert}");

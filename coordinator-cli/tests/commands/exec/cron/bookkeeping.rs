@@ -23,7 +23,7 @@ use crate::postgres::start_postgres;
 
 const ORIGINS: &str = "coordinator:schedule-origins";
 const LISTING: &str = "coordinator:schedules";
-const KEPT: usize = 256;
+const KEPT: usize = 512;
 
 /// A store, with direct access to its tables.
 struct Store {
@@ -108,13 +108,13 @@ impl Store {
         }
     }
 
-    /// Adds 32 copies of `origin` to each bucket, padded so that no other row fits.
+    /// Adds 64 copies of `origin` to each bucket, padded so that no other row fits.
     fn fill(&self, origin: &Origin) {
         self.edit_buckets(|bucket, rows| {
             rows.extend(fillers(bucket).map(|name| (name, origin.clone())));
             let room = MAX_POSITION_BYTES - serde_json::to_string(rows).unwrap().len();
             for name in fillers(bucket) {
-                rows.get_mut(&name).unwrap().times = "*".repeat(room / 32);
+                rows.get_mut(&name).unwrap().times = "*".repeat(room / 64);
             }
         });
     }
@@ -126,7 +126,7 @@ fn parse(stored: &StoredCheckpoint) -> BTreeMap<String, Origin> {
 
 fn fillers(bucket: u8) -> impl Iterator<Item = String> {
     let names = (0..u32::MAX).map(|number| format!("filler-{number}"));
-    names.filter(move |name| xxh3_64(name.as_bytes()) % 16 == u64::from(bucket)).take(32)
+    names.filter(move |name| xxh3_64(name.as_bytes()) % 16 == u64::from(bucket)).take(64)
 }
 
 fn replaced_now() -> Origin {
@@ -138,11 +138,12 @@ fn replaced_now() -> Origin {
 }
 
 fn job(release: usize) -> String {
-    format!("@every 1s echo ran release {release}\n")
+    format!("# coordinator: name=release-{release}\n@every 1s echo ran $COORDINATOR_SCHEDULE\n")
 }
 
 fn jobs(count: usize, times: &str, release: usize) -> String {
-    let lines = (0..count).map(|job| format!("{times} touch ran-{job} release-{release}"));
+    let lines = (0..count)
+        .map(|job| format!("# coordinator: name=job-{job}-{release}\n{times} touch ran-{job}"));
     lines.collect::<Vec<_>>().join("\n")
 }
 
@@ -152,7 +153,7 @@ fn a_full_table_is_repaired(url: Option<String>) {
     store.await_jobs(1, &mut seen);
     let first = seen.first().unwrap().clone();
     store.reload(&mut member, &job(2));
-    member.after("ran release 2");
+    member.after("ran release-2");
     let (keyspace, shard) = (format!("schedule/{first}").into(), ShardId::new(0));
     let stale =
         store.checkpoints().delete(store.operator.group(), &keyspace, shard, FencingToken::new(1));
@@ -160,7 +161,7 @@ fn a_full_table_is_repaired(url: Option<String>) {
 
     store.fill(&replaced_now());
     store.reload(&mut member, &job(3));
-    member.after("ran release 3");
+    member.after("ran release-3");
     wait_for("the table to shrink", || (store.rows(ORIGINS).len() <= KEPT + 2).then_some(()));
     assert!(!store.has_record(&first) && !store.rows(LISTING).contains_key(&first));
     let status = store.operator.backend().locks.as_ref().unwrap().store_status();
@@ -185,18 +186,6 @@ fn a_full_table_is_repaired_on_redis() {
         let server = Redis::start(&program, &[]).unwrap();
         a_full_table_is_repaired(Some(server.url() + "?trust_empty_store=true"));
     }
-}
-
-#[test]
-fn jobs_that_were_never_retired_are_limited_too() {
-    let store = Store::new(None);
-    store.edit_buckets(|bucket, rows| {
-        let names = (0..1_100).map(|number| format!("abandoned-{number}"));
-        let names = names.filter(|name| xxh3_64(name.as_bytes()) % 16 == u64::from(bucket));
-        rows.extend(names.map(|name| (name, Origin::default())));
-    });
-    store.start("--ttl 30s", &job(1)).after("deleted the history of 76 ");
-    assert_eq!(store.rows(ORIGINS).len(), 1_025);
 }
 
 #[test]
@@ -225,7 +214,7 @@ fn a_rename_that_cannot_be_stored_is_reported_until_it_succeeds() {
 
     // Each bucket is full until it is edited, so the member's writes can't conflict with these.
     store.edit_buckets(|_, rows| rows.retain(|name, _| !name.starts_with("filler")));
-    member.after("ran release 2");
+    member.after("ran release-2");
     await_problems(0);
     assert_eq!(member.seen.matches("alert failed").count(), 1);
 }
@@ -241,7 +230,7 @@ fn a_member_that_was_cut_off_until_its_job_was_forgotten_does_not_run_it_again()
     store.await_jobs(1, &mut seen);
     old.child.suspend();
     let mut new = store.start("--ttl 30s", &job(2));
-    new.after("ran release 2");
+    new.after("ran release-2");
     store.fill(&replaced_now());
     store.reload(&mut new, &job(2));
     let first = seen.first().unwrap();
@@ -268,7 +257,7 @@ mod load {
     use super::*;
 
     #[test]
-    fn five_thousand_edits_leave_the_store_bounded_and_every_job_running() {
+    fn five_thousand_renames_leave_the_store_bounded_and_every_job_running() {
         const JOBS: usize = 200;
         let (store, mut seen) = (Store::new(None), BTreeSet::new());
         let mut member = store.start("--ttl 30s", &jobs(JOBS, "@yearly", 0));

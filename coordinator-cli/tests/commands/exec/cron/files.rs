@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use super::fixture::{schedules, start, wait_for, write};
+use super::fixture::{job, schedules, start, wait_for, write};
 use crate::lab::{Lab, Process};
 
 #[test]
@@ -16,23 +16,13 @@ fn check_lists_jobs_without_a_store() {
 }
 
 #[test]
-fn check_recommends_names_until_every_job_has_one() {
-    let lab = Lab::new();
-    let annotation = "# coordinator: name=sync.sh-ffe900b3";
-    write(&lab, "crontab", "@daily ./sync.sh");
-    lab.expect("cron --check crontab", 0, &format!("`{annotation}` above line 1"));
-    write(&lab, "crontab", &format!("{annotation}\n@daily ./sync.sh"));
-    assert!(!lab.expect("cron --check crontab", 0, "").contains("note:"));
-}
-
-#[test]
 fn every_error_is_reported_with_its_file_and_line() {
     let lab = Lab::new();
     lab.expect("cron crontab", 1, "cannot read crontab `crontab`");
-    write(&lab, "crontab", "61 * * * * true\r\n@daily true\r\noops\r\n");
+    write(&lab, "crontab", "61 * * * * true\r\n# coordinator: name=a\r\n@daily true\r\noops\r\n");
     for words in ["cron crontab", "cron --check crontab"] {
         let text = lab.expect(words, 1, "`crontab` has 2 errors");
-        assert!(text.contains("crontab:1: error") && text.contains("crontab:3: error"), "{text}");
+        assert!(text.contains("crontab:1: error") && text.contains("crontab:4: error"), "{text}");
     }
 }
 
@@ -41,7 +31,7 @@ fn a_job_gets_its_variables_shell_directory_and_input() {
     let lab = Lab::new();
     let mut member = start(
         &lab,
-        "\u{feff}A = ' a '\r\nSHELL=/bin/./sh\r\nHOME=/\r\n\
+        "\u{feff}A = ' a '\r\nSHELL=/bin/./sh\r\nHOME=/\r\n# coordinator: name=job\r\n\
          @every 1s\techo got: \"[$A]\" $0 $(pwd) 5\\% $(cat)%one%two",
     );
     assert_eq!(member.after("got:"), "[ a ] /bin/./sh / 5% one two");
@@ -50,12 +40,16 @@ fn a_job_gets_its_variables_shell_directory_and_input() {
 #[test]
 fn broken_jobs_neither_stop_the_others_nor_store_their_arguments() {
     let lab = Lab::new();
-    let mut member = start(
-        &lab,
-        "@every 1s test -e go && echo still running\n@every 1s ./missing secret\n\
-         @every 1s echo secret '\nSHELL=/missing\n@every 1s true secret\n\
-         SHELL=/bin/sh\nHOME=/missing\n@every 1s false secret",
-    );
+    let crontab = [
+        job("a", "@every 1s test -e go && echo still running"),
+        job("b", "@every 1s ./missing secret"),
+        job("c", "@every 1s echo secret '"),
+        "SHELL=/missing\n".into(),
+        job("d", "@every 1s true secret"),
+        "SHELL=/bin/sh\nHOME=/missing\n".into(),
+        job("e", "@every 1s false secret"),
+    ];
+    let mut member = start(&lab, &crontab.concat());
     let stored = wait_for("every job to fail", || {
         let all = schedules(&lab, None);
         let has_failed = |it: &&serde_json::Value| it["runs"].to_string().contains("\"failed\"");
@@ -69,8 +63,9 @@ fn broken_jobs_neither_stop_the_others_nor_store_their_arguments() {
 #[test]
 fn a_job_moves_to_the_member_that_has_its_program() {
     let lab = Lab::new();
-    let mut broken =
-        start(&lab, "@every 1s ./sh -c 'echo direct'\n@every 1s cd . && ./sh -c 'echo nested'");
+    let crontab = job("a", "@every 1s ./sh -c 'echo direct'")
+        + &job("b", "@every 1s cd . && ./sh -c 'echo nested'");
+    let mut broken = start(&lab, &crontab);
     broken.after("exit code 127");
     let directory = lab.0.path().join("healthy");
     fs::create_dir(&directory).unwrap();

@@ -11,6 +11,10 @@ pub(super) fn write(lab: &Lab, file: &str, text: &str) {
     fs::write(lab.0.path().join(file), text).unwrap();
 }
 
+pub(super) fn job(name: &str, line: &str) -> String {
+    format!("# coordinator: name={name}\n{line}\n")
+}
+
 pub(super) fn start(lab: &Lab, crontab: &str) -> Process {
     write(lab, "crontab", crontab);
     Process::start(lab.command("cron crontab --ttl 30s --drain-timeout 5m"))

@@ -8,7 +8,7 @@ use coordinator_servers::{Redis, RedisProgram, Stop, Tool};
 use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
 use self::fleet::Fleet;
-use super::fixture::{schedules, wait_for, write};
+use super::fixture::{job, schedules, wait_for, write};
 use crate::lab::{Lab, Process};
 use crate::postgres::{psql, start_postgres};
 
@@ -124,8 +124,8 @@ fn survive_faults(lab: &Lab, url: &str, restart: impl FnOnce(&dyn Fn())) {
 
 fn check_connections(url: &str, limit: usize, count: impl Fn() -> usize) {
     let lab = Lab::new();
-    let idle = (1..1000).map(|job| format!("0 0 29 2 * true {job}\n"));
-    let crontab: String = idle.chain(["@every 1s echo tick".into()]).collect();
+    let idle = (1..1000).map(|at| job(&format!("idle-{at}"), "0 0 29 2 * true"));
+    let crontab: String = idle.chain([job("tick", "@every 1s echo tick")]).collect();
     write(&lab, "crontab", &crontab);
     let mut member =
         Process::start(lab.command(&format!("cron crontab -q --ttl 30s --backend {url}")));

@@ -6,9 +6,11 @@ use serde_json::{Value, json};
 use super::fixture::{schedules, start, wait_for, write};
 use crate::lab::Lab;
 
-const CRONTAB: &str = "@yearly ./manage.py send_invoices --key hunter2\n\
+const CRONTAB: &str = "# coordinator: name=invoices\n\
+    @yearly ./manage.py send_invoices --key hunter2\n\
+    # coordinator: name=sync\n\
     @yearly ./sync hunter2\n\
-    # coordinator: description=Cleanup\n\
+    # coordinator: name=sessions description=Cleanup\n\
     @yearly ./manage.py clearsessions\n";
 
 #[test]
@@ -23,16 +25,16 @@ fn jobs_are_listed_with_their_task_and_current_line() {
             (found.collect::<Value>() == expected).then_some(())
         });
     };
-    wait_until_listed(json!([[1, "send_invoices"], [2, null], [4, "Cleanup"]]));
+    wait_until_listed(json!([[2, "send_invoices"], [4, null], [6, "Cleanup"]]));
     for (command, part) in
-        [("schedules", "LINE"), ("status", "(line 2)"), ("status --json", r#""crontab_line":2"#)]
+        [("schedules", "LINE"), ("status", "(line 4)"), ("status --json", r#""crontab_line":4"#)]
     {
         let text = lab.expect(command, 0, part);
         assert!(text.contains("send_invoices") && !text.contains("hunter2"), "{text}");
     }
     write(&lab, "crontab", &format!("\n{CRONTAB}"));
     member.child.signal(SIGHUP);
-    wait_until_listed(json!([[2, "send_invoices"], [3, null], [5, "Cleanup"]]));
+    wait_until_listed(json!([[3, "send_invoices"], [5, null], [7, "Cleanup"]]));
 }
 
 #[test]
@@ -50,7 +52,7 @@ fn every_job_can_be_paused_and_resumed() {
     assert!(status.success());
     assert_eq!(paused(), [true; 3]);
     lab.expect("schedule pause --all", 0, "already paused");
-    lab.expect("schedule resume --all", 0, "resumed `sync-");
+    lab.expect("schedule resume --all", 0, "resumed `sync`");
     assert_eq!(paused(), [false; 3]);
     lab.expect("schedule resume --all", 0, "no paused schedules");
 }

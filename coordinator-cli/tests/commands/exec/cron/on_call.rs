@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 
 use nix::sys::signal::Signal::{SIGTERM, SIGUSR1};
 
-use super::fixture::{start, wait_for, write};
+use super::fixture::{job, start, wait_for, write};
 use crate::lab::{Lab, Process};
 
 const SLOW: &str = "echo slow began; until [ -e go ]; do sleep 0.1; done; echo slow ended";
@@ -91,7 +91,7 @@ fn a_canceled_run_stops_without_a_retry_or_an_alert() {
 #[test]
 fn a_retiring_member_finishes_its_runs_and_starts_no_more() {
     let lab = Lab::new();
-    let crontab = format!("@every 1s echo tick\n@every 1s {SLOW}");
+    let crontab = job("tick", "@every 1s echo tick") + &job("slow", &format!("@every 1s {SLOW}"));
     write(&lab, "crontab", &crontab);
     let mut old = Process::start(lab.command("cron crontab --drain-timeout 1ms --listen 0"));
     old.after("slow began");
@@ -115,7 +115,7 @@ fn a_watched_file_is_reloaded_when_its_symlink_is_swapped() {
     let lab = Lab::new();
     let path = |name| lab.0.path().join(name);
     let publish = |version| {
-        write(&lab, version, &format!("@every 1s echo version {version}"));
+        write(&lab, version, &job("job", &format!("@every 1s echo version {version}")));
         symlink(version, path("link")).unwrap();
         fs::rename(path("link"), path("crontab")).unwrap();
     };
@@ -154,7 +154,7 @@ fn the_leader_probe_follows_the_program() {
 #[test]
 fn a_member_is_alive_but_not_ready_while_it_waits_for_the_store() {
     let (lab, silent) = (Lab::new(), TcpListener::bind("127.0.0.1:0").unwrap());
-    write(&lab, "crontab", "@daily true");
+    write(&lab, "crontab", &job("job", "@daily true"));
     let store = silent.local_addr().unwrap();
     let words = format!("cron crontab --listen 0 --wait-for-store 5m --backend redis://{store}");
     let mut member = Process::start(lab.command(&words));

@@ -11,7 +11,13 @@ const FLAKY: &str = "[ -e ran ] && exit; touch ran; seq 5000; \
 fn a_failed_runs_output_is_tagged_and_outlives_later_successes() {
     let lab = Lab::new();
     let settings = r#"# coordinator: name=sync description="Copies invoices" keep-runs=2"#;
-    write(&lab, "crontab", &format!("{settings}\n@every 1s {FLAKY}\n@every 1s echo oops >&2"));
+    write(
+        &lab,
+        "crontab",
+        &format!(
+            "{settings}\n@every 1s {FLAKY}\n# coordinator: name=oops\n@every 1s echo oops >&2"
+        ),
+    );
     let mut command = lab.command("cron crontab --tag-output --keep-output --on-failure");
     command.arg(r#"echo "$COORDINATOR_OUTPUT" | tail -n 1 | sed 's/^/alert: /'"#);
     let mut member = Process::start(command);

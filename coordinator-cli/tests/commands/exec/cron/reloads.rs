@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGTERM};
 
-use super::fixture::{schedules, start, wait_for, write};
+use super::fixture::{job, schedules, start, wait_for, write};
 use crate::lab::{Lab, Process};
 
 /// A job that runs until the file `go` exists.
-const SLOW: &str = "@every 1s echo old began; until [ -e go ]; do sleep 0.1; done; echo old ended";
+const SLOW: &str = "# coordinator: name=old\n@every 1s echo $COORDINATOR_SCHEDULE began; \
+    until [ -e go ]; do sleep 0.1; done; echo $COORDINATOR_SCHEDULE ended";
+const TICK: &str = "# coordinator: name=tick\n@every 1s echo tick\n";
 
 fn reload(lab: &Lab, member: &Process, crontab: &str) {
     write(lab, "crontab", crontab);
@@ -18,10 +20,10 @@ fn reload(lab: &Lab, member: &Process, crontab: &str) {
 #[test]
 fn an_invalid_file_keeps_the_old_jobs() {
     let lab = Lab::new();
-    let mut member = start(&lab, "@every 1s echo tick");
+    let mut member = start(&lab, TICK);
     member.after("tick");
-    reload(&lab, &member, "@every 1s echo tock\noops");
-    member.after("crontab:2: error");
+    reload(&lab, &member, &(job("tick", "@every 1s echo tock") + "oops"));
+    member.after("crontab:3: error");
     member.after("reload failed");
     member.after("tick");
     member.after("tick");
@@ -31,7 +33,7 @@ fn an_invalid_file_keeps_the_old_jobs() {
 #[test]
 fn an_empty_file_only_deletes_the_jobs_if_it_has_a_comment() {
     let lab = Lab::new();
-    let mut member = start(&lab, "@every 1s echo tick");
+    let mut member = start(&lab, TICK);
     member.after("tick");
     reload(&lab, &member, "");
     member.after("leave a comment in it");
@@ -46,14 +48,14 @@ fn a_running_job_survives_being_moved_and_deleted() {
     let lab = Lab::new();
     let mut member = start(&lab, SLOW);
     member.after("old began");
-    reload(&lab, &member, &format!("@every 1s echo tick\n{SLOW}"));
+    reload(&lab, &member, &format!("{TICK}{SLOW}"));
     assert_eq!(member.after("reloaded `crontab`:"), "1 added, 0 changed, 0 deleted");
-    reload(&lab, &member, "@every 1s echo tick");
+    reload(&lab, &member, TICK);
     member.after("1 deleted");
     member.after("tick");
     write(&lab, "go", "");
     member.after("old ended");
-    member.until_printed("`coordinator schedule remove echo-");
+    member.until_printed("`coordinator schedule remove old`");
     for _ in 0..3 {
         member.after("tick");
     }
@@ -62,13 +64,13 @@ fn a_running_job_survives_being_moved_and_deleted() {
 
 #[test]
 fn all_retired_jobs_can_be_removed_at_once() {
-    let job = |name| format!("# coordinator: name={name}\n@every 1s echo {name} ran\n");
+    let echo = |name| job(name, &format!("@every 1s echo {name} ran"));
     let (lab, names) = (Lab::new(), ["kept", "first", "second"]);
-    let mut member = start(&lab, &names.map(job).concat());
+    let mut member = start(&lab, &names.map(echo).concat());
     for name in names {
         member.until_printed(&format!("{name} ran"));
     }
-    reload(&lab, &member, &job("kept"));
+    reload(&lab, &member, &echo("kept"));
     wait_for("two retired jobs", || {
         let all = schedules(&lab, None);
         all.into_iter().filter(|it| it["status"] == "retired").nth(1)
@@ -79,14 +81,12 @@ fn all_retired_jobs_can_be_removed_at_once() {
 }
 
 #[test]
-fn an_edited_job_waits_for_its_previous_run() {
-    // Without a name, editing the command also renames the job.
-    for annotation in ["# coordinator: name=job", ""] {
+fn an_edited_or_renamed_job_waits_for_its_previous_run() {
+    for edited in [job("old", "@every 1s echo new began"), SLOW.replace("name=old", "name=new")] {
         let lab = Lab::new();
-        let header = format!("@every 1s echo tick\n{annotation}");
-        let mut member = start(&lab, &format!("{header}\n{SLOW}"));
+        let mut member = start(&lab, &format!("{TICK}{SLOW}"));
         member.after("old began");
-        reload(&lab, &member, &format!("{header}\n@every 1s echo new began"));
+        reload(&lab, &member, &format!("{TICK}{edited}"));
         member.after("reloaded");
         for _ in 0..3 {
             member.after("tick");
@@ -99,12 +99,11 @@ fn an_edited_job_waits_for_its_previous_run() {
 }
 
 #[test]
-fn an_edited_job_stays_paused_until_it_is_resumed() {
+fn a_renamed_job_stays_paused_until_it_is_resumed() {
     for restarts in [false, true] {
         let lab = Lab::new();
-        let crontab = |days| {
-            format!("# coordinator: name=tick\n@every 1s echo tick\n@every 1s echo purge {days}")
-        };
+        let crontab =
+            |days| job(&format!("purge-{days}"), "@every 1s echo ran $COORDINATOR_SCHEDULE") + TICK;
         let deploy = |member: &mut Process, days| {
             if restarts {
                 member.child.signal(SIGTERM);
@@ -114,32 +113,25 @@ fn an_edited_job_stays_paused_until_it_is_resumed() {
                 reload(&lab, member, &crontab(days));
             }
         };
-        let unnamed_job_except = |known: &str| {
-            wait_for("the job", || {
-                let listed = schedules(&lab, None);
-                let mut names = listed.iter().filter_map(|it| it["name"].as_str());
-                let found = names.find(|name| !["tick", known].contains(name));
-                found.map(str::to_owned)
-            })
-        };
         let mut member = start(&lab, &crontab(30));
-        member.after("purge 30");
-        let first = unnamed_job_except("");
-        lab.expect(&format!("schedule pause {first}"), 0, "");
+        member.after("ran purge-30");
+        lab.expect("schedule pause purge-30", 0, "");
 
         deploy(&mut member, 60);
-        let second = unnamed_job_except(&first);
+        wait_for("the new job", || {
+            schedules(&lab, None).into_iter().find(|it| it["name"] == "purge-60")
+        });
         for _ in 0..3 {
             member.after("tick");
         }
-        assert!(!member.seen.contains("purge 60"), "{}", member.seen);
-        member.until_printed(&format!("schedule resume {second}"));
-        lab.expect(&format!("schedule resume {second}"), 0, "");
-        member.after("purge 60");
+        assert!(!member.seen.contains("ran purge-60"), "{}", member.seen);
+        member.until_printed("schedule resume purge-60");
+        lab.expect("schedule resume purge-60", 0, "");
+        member.after("ran purge-60");
 
         // The first version is still listed as paused.
         deploy(&mut member, 90);
-        member.after("purge 90");
+        member.after("ran purge-90");
     }
 }
 
@@ -158,10 +150,10 @@ fn shutdown_lets_running_jobs_finish() {
 #[test]
 fn adding_a_line_for_the_same_command_during_a_deploy_repeats_no_run() {
     let lab = Lab::new();
-    let command = "echo ran $COORDINATOR_DUE";
-    let mut old = start(&lab, &format!("@every 1s {command}"));
+    let line = |time| job("job", &format!("{time} echo ran $COORDINATOR_DUE"));
+    let mut old = start(&lab, &line("@every 1s"));
     old.after("ran 2");
-    let crontab = format!("@daily {command}\n@every 1s {command}\n@every 1s echo tick");
+    let crontab = line("@daily") + &line("@every 1s") + TICK;
     let mut new = start(&lab, &crontab);
     for _ in 0..3 {
         new.after("tick");

@@ -6,14 +6,15 @@ use std::fs;
 use jiff::Timestamp;
 use nix::sys::signal::Signal::{SIGCONT, SIGHUP, SIGTERM};
 
-use super::fixture::{schedules, wait_for, write};
+use super::fixture::{job, schedules, wait_for, write};
 use crate::lab::{Lab, Process};
 use crate::postgres::start_postgres;
 
 const TICK: &str = "# coordinator: name=tick\n@every 1s true\n";
 
+/// Returns the same command under a name that depends on `days`.
 fn purge(days: u32) -> String {
-    format!("@every 1s echo $COORDINATOR_DUE {days} >> runs\n")
+    job(&format!("purge-{days}"), "@every 1s echo $COORDINATOR_DUE $COORDINATOR_SCHEDULE >> runs")
 }
 
 fn start(lab: &Lab, file: &str, crontab: &str) -> Process {
@@ -36,7 +37,8 @@ fn stop(member: &mut Process) {
 
 fn runs(lab: &Lab) -> Vec<(Timestamp, u32)> {
     let text = fs::read_to_string(lab.0.path().join("runs")).unwrap_or_default();
-    let lines = text.split_inclusive('\n').filter_map(|it| it.strip_suffix('\n')?.split_once(' '));
+    let lines =
+        text.split_inclusive('\n').filter_map(|it| it.strip_suffix('\n')?.split_once(" purge-"));
     lines.map(|(due, days)| (due.parse().unwrap(), days.parse().unwrap())).collect()
 }
 
@@ -82,19 +84,15 @@ fn one_version_runs_at_a_time_while_members_reload_and_roll_back() {
         await_retired(&lab, 1);
     }
     assert_no_repeats(&lab);
-    members[0].1.until_printed("appears to replace `echo-");
+    members[0].1.until_printed("replaces `purge-30`, and starts once");
 }
 
 /// J7.
 #[test]
 fn one_version_runs_at_a_time_while_members_are_replaced() {
-    // Two files are related if they have the same path or share a job. Naming a job renames it too.
-    let named = format!("# coordinator: name=purge\n# @ops owns this job\n{}", purge(30));
-    for (file, old, new, days) in [
-        ("a", purge(30), purge(60), 60),
-        ("b", purge(30) + TICK, purge(60) + TICK, 60),
-        ("b", purge(30), named, 30),
-    ] {
+    // Two files are related if they have the same path or share a job.
+    for (file, shared) in [("a", ""), ("b", TICK)] {
+        let (old, new) = (purge(30) + shared, purge(60) + shared);
         let lab = Lab::new();
         let mut first = start(&lab, "a", &old);
         await_runs(&lab, 30);
@@ -102,11 +100,11 @@ fn one_version_runs_at_a_time_while_members_are_replaced() {
         assert_eq!(await_runs(&lab, 30), [30].into());
         assert_no_repeats(&lab);
         stop(&mut first);
-        await_runs(&lab, days);
+        await_runs(&lab, 60);
 
         // A machine that missed the deploy comes back.
         let mut stale = start(&lab, "a", &old);
-        assert_eq!(await_runs(&lab, days), [days].into());
+        assert_eq!(await_runs(&lab, 60), [60].into());
         assert_no_repeats(&lab);
         // It could also have an unrelated crontab, so its job must not stop quietly.
         await_retired(&lab, 0);
@@ -126,7 +124,7 @@ fn two_edits_that_wait_for_the_same_job_do_not_both_start() {
     await_runs(&lab, 30);
     let mut members = [60, 90].map(|days| start(&lab, "crontab", &purge(days)));
     for member in &mut members {
-        member.after("appears to replace");
+        member.after("and starts once");
     }
     stop(&mut first);
     let winner = wait_for("a new version", || runs(&lab).pop().filter(|it| it.1 != 30)).1;
@@ -152,10 +150,10 @@ fn a_member_that_was_cut_off_during_a_rollout_does_not_run_the_old_version_again
     let mut old = start(30);
     await_runs(&lab, 30);
     let mut new = start(60);
-    let name = new.after("appears to replace `");
+    new.after("and starts once");
     old.child.suspend();
     await_runs(&lab, 60);
-    let mut remove = lab.command(&format!("schedule remove {}", name.split('`').next().unwrap()));
+    let mut remove = lab.command("schedule remove purge-30");
     assert!(remove.env("COORDINATOR_URL", server.url()).output().unwrap().status.success());
     old.child.signal(SIGCONT);
     assert_eq!(await_runs(&lab, 60), [60].into());
@@ -173,6 +171,35 @@ fn a_member_that_was_cut_off_during_a_rollout_does_not_run_the_old_version_again
         stop(&mut new);
     }
     assert_no_repeats(&lab);
+}
+
+/// J7.
+#[test]
+fn a_job_that_is_split_in_two_is_replaced_by_both_at_once() {
+    let lab = Lab::new();
+    let mut members = ["a", "b"].map(|file| start(&lab, file, &purge(30)));
+    await_runs(&lab, 30);
+    let split = purge(60) + &purge(90);
+    reload(&lab, &mut members[0], "a", &split);
+    assert_eq!(await_runs(&lab, 30), [30].into());
+    reload(&lab, &mut members[1], "b", &split);
+    await_runs(&lab, 90);
+    assert_eq!(await_runs(&lab, 60), [60, 90].into());
+    await_retired(&lab, 1);
+}
+
+#[test]
+fn a_job_that_only_resembles_a_deleted_one_neither_waits_for_it_nor_inherits_its_pause() {
+    let lab = Lab::new();
+    let mut members = ["a", "b"].map(|file| start(&lab, file, &purge(30)));
+    await_runs(&lab, 30);
+    lab.expect("schedule pause purge-30", 0, "");
+    let similar = purge(60).replace(">> runs", ">> ./runs");
+    reload(&lab, &mut members[0], "a", &similar);
+    await_runs(&lab, 60);
+    reload(&lab, &mut members[1], "b", &similar);
+    await_retired(&lab, 1);
+    await_runs(&lab, 60);
 }
 
 #[test]
@@ -207,8 +234,8 @@ fn a_pause_during_a_rollout_applies_to_the_new_version() {
     let mut old = start(&lab, "crontab", &purge(30));
     await_runs(&lab, 30);
     let mut new = start(&lab, "crontab", &purge(60));
-    let name = new.after("appears to replace `");
-    lab.expect(&format!("schedule pause {}", name.split('`').next().unwrap()), 0, "");
+    new.after("and starts once");
+    lab.expect("schedule pause purge-30", 0, "");
     stop(&mut old);
     new.after("starts paused");
     wait_for("the new job", || statuses(&lab).contains(&"paused".into()).then_some(()));
@@ -216,16 +243,15 @@ fn a_pause_during_a_rollout_applies_to_the_new_version() {
 }
 
 #[test]
-fn a_pause_survives_commenting_out_a_named_job_but_not_a_later_resume() {
-    let (lab, old) = (Lab::new(), format!("# coordinator: name=nightly\n{}", purge(30)));
-    let new = old.replace("@every", "# @every") + &purge(60).replace("@every 1s", "@every 2s");
+fn a_pause_survives_a_rename_but_not_a_later_resume() {
+    let (lab, old, new) = (Lab::new(), purge(30), purge(60));
     let mut member = start(&lab, "a", &old);
     await_runs(&lab, 30);
-    lab.expect("schedule pause nightly", 0, "");
+    lab.expect("schedule pause purge-30", 0, "");
     reload(&lab, &mut member, "a", &new);
-    let name = member.after("run `coordinator schedule resume ");
+    member.after("run `coordinator schedule resume purge-60`");
     wait_for("the new job", || (statuses(&lab).len() == 2).then_some(()));
-    lab.expect(&format!("schedule resume {}", name.split('`').next().unwrap()), 0, "");
+    lab.expect("schedule resume purge-60", 0, "");
     await_runs(&lab, 60);
 
     reload(&lab, &mut member, "a", &old);
@@ -247,15 +273,15 @@ fn a_deleted_job_does_not_pass_its_pause_to_jobs_that_are_added_later() {
     reload(&lab, &mut member, "a", "# no jobs");
     await_retired(&lab, 2);
     let mut crontab = String::new();
-    for (annotation, days) in [("", 60), ("# coordinator: name=named\n", 90), ("", 10)] {
-        crontab.extend([annotation, &purge(days)]);
+    for days in [60, 90, 10] {
+        crontab += &purge(days);
         reload(&lab, &mut member, "a", &crontab);
         await_runs(&lab, days);
     }
 }
 
 #[test]
-fn similar_jobs_in_unrelated_crontabs_both_run_and_are_never_retired() {
+fn jobs_with_one_command_in_unrelated_crontabs_both_run_and_are_never_retired() {
     let lab = Lab::new();
     let mut first = start(&lab, "a", &purge(30));
     await_runs(&lab, 30);

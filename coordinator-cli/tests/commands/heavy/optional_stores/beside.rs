@@ -1,6 +1,6 @@
 //! Shared locks in a fleet that mixes two versions, on every store.
 //!
-//! `COORDINATOR_TEST_OLD_CLI` names the other version's command. `cargo xtask beside` builds a past
+//! `COORDINATOR_TEST_OLD_CLI` names the other version's command. `cargo xtask beside` builds the last
 //! release and sets it. Otherwise, both sides run this version.
 
 use std::process::Command;

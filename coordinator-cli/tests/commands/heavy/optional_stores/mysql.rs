@@ -75,6 +75,16 @@ impl Private {
 
     /// Returns a URL through which every statement that contains one of `words` fails.
     fn url_that_refuses(&self, words: &'static [&'static str]) -> String {
+        self.url_that_edits(move |packet| {
+            if words.iter().any(|word| String::from_utf8_lossy(packet).contains(word)) {
+                // The first byte is the command, and the rest becomes a syntax error.
+                packet[1..].fill(b'x');
+            }
+        })
+    }
+
+    /// Returns a URL through which `edit` can change each packet that the client sends.
+    fn url_that_edits(&self, edit: impl Fn(&mut [u8]) + Copy + Send + 'static) -> String {
         let url = self.server.url();
         let address = url.rsplit(['/', '@']).nth(1).unwrap().to_owned();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -91,11 +101,7 @@ impl Private {
                         let length = u32::from_le_bytes(header) & 0xff_ffff;
                         let mut packet = vec![0; length as usize];
                         client.read_exact(&mut packet)?;
-                        if words.iter().any(|word| String::from_utf8_lossy(&packet).contains(word))
-                        {
-                            // The first byte is the command, and the rest becomes a syntax error.
-                            packet[1..].fill(b'x');
-                        }
+                        edit(&mut packet);
                         server.write_all(&[&header[..], &packet].concat())?;
                     }
                     server.shutdown(Shutdown::Both)
@@ -431,7 +437,7 @@ fn doctor_tells_blocking_transactions_from_fenced_ones() {
 }
 
 #[test]
-fn tidb_and_vitess_are_reported_but_still_connect() {
+fn tidb_and_vitess_are_refused_before_any_write() {
     // Only MariaDB can be told to report another version.
     if !Private::start(&[]).is_some_and(|private| private.is_mariadb()) {
         return;
@@ -443,12 +449,35 @@ fn tidb_and_vitess_are_reported_but_still_connect() {
     ] {
         let private = Private::start(&[&format!("--version={version}")]).unwrap();
         let store = private.store();
-        let problem = format!("{product} is not supported");
-        store.expect("doctor", 1, &problem);
-        let warning = format!("is {product}, which is unsupported");
-        store.expect("exec -q --lock a -- true", 0, &warning);
-        store.expect("doctor", 1, &problem);
+        let refusal = format!("is {product}, which is unsupported");
+        store.expect("exec -q --lock a -- true", 69, &refusal);
+        store.expect("migrate", 69, &refusal);
+        let report = store.expect("doctor", 1, &format!("{product} is not supported"));
+        assert!(report.contains("Processes can't start"), "{report}");
+        assert_eq!(private.run("SHOW TABLES"), "");
     }
+}
+
+#[test]
+fn a_group_can_be_inspected_on_vitess_and_moved_off_it() {
+    const COMMENT: &[u8] = b"@@version_comment";
+    let Some(private) = Private::start(&[]) else {
+        return;
+    };
+    let mut store = private.store();
+    store.url = store.url.replace("max_ttl=10m", "max_ttl=2s");
+    store.expect("checkpoint reset k/a --to invoice-7 --new-item", 0, "seeded");
+    let vitess = private.url_that_edits(|packet| {
+        if let Some(start) = packet.windows(COMMENT.len()).position(|bytes| bytes == COMMENT) {
+            packet[start..][..COMMENT.len()].copy_from_slice(b"'Vitess'         ");
+        }
+    });
+    store.url = vitess.replace("max_ttl=10m", "max_ttl=2s");
+    store.expect("exec --lock a -- true", 69, "is Vitess");
+    store.expect("export", 0, "invoice-7");
+    store.expect("move sqlite:new.db", 0, "");
+    store.url = "sqlite:new.db".to_owned();
+    store.expect("export", 0, "invoice-7");
 }
 
 #[test]
@@ -467,20 +496,6 @@ fn a_group_moves_to_another_database_on_the_same_server() {
     private.run("DROP DATABASE app");
     store.url = target;
     store.expect("export", 0, "invoice-7");
-}
-
-/// Prisma uses `sslcert` for the CA. MySQL offers TLS by default, so it fails where MariaDB warns.
-#[test]
-fn a_ca_in_sslcert_gets_a_hint() {
-    let Some(store) = Store::mysql(&format!("{READY}&sslcert=ca.pem")) else {
-        return;
-    };
-    let certificate = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-    std::fs::write(store.lab.0.path().join("ca.pem"), certificate).unwrap();
-    let hint = "for the server's CA certificate, use `ssl-ca`";
-    store.start("exec -q --lock a -- true").after(hint);
-    let strict = format!("--backend {}&sslaccept=strict doctor", store.url);
-    store.lab.expect(&strict, 69, hint);
 }
 
 #[test]

@@ -9,7 +9,7 @@ pub(super) struct Case {
     /// `default`, or a mode in libpq's spelling.
     pub(super) mode: &'static str,
     pub(super) settings: Vec<(&'static str, &'static str)>,
-    /// The native client's verdict, ours, and ours with `tls_strict`.
+    /// The native client's verdict, and ours.
     pub(super) verdicts: Vec<&'static str>,
     pub(super) difference: &'static str,
 }
@@ -41,7 +41,7 @@ pub(super) fn cases(store: &str) -> Vec<Case> {
             server: cells[0],
             mode: client.next().unwrap(),
             settings: client.map(|it| it.split_once('=').unwrap()).collect(),
-            verdicts: cells[column].split('/').cycle().take(3).collect(),
+            verdicts: cells[column].split('/').cycle().take(2).collect(),
             difference: cells[6],
         }
     });

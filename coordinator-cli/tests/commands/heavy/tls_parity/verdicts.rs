@@ -23,13 +23,11 @@ pub(super) fn check<S>(
         let server = serve(group[0].server);
         for case in group {
             let ((url, native), trial) = (clients(&server, case), Trial { files, case });
-            let strict = format!("{url}&tls_strict=true");
-            let found = [trial.native(native), trial.ours(&url), trial.ours(&strict)];
+            let found = [trial.native(native), trial.ours(&url)];
             let title = format!("{store} {} {} {:?}", case.server, case.mode, case.settings);
             println!("{title}: {}", found.each_ref().map(|it| it.0).join("/"));
             for (index, (verdict, output)) in found.into_iter().enumerate() {
-                let (client, expected) =
-                    (["native", "default", "strict"][index], case.verdicts[index]);
+                let (client, expected) = (["native", "ours"][index], case.verdicts[index]);
                 if ![expected, NOT_RUN].contains(&verdict) {
                     wrong.push(format!(
                         "{title}, {client}: `{verdict}`, not `{expected}`: {output}"
@@ -61,12 +59,9 @@ impl Trial<'_> {
     }
 
     fn ours(&self, url: &str) -> Verdict {
-        let run = |subcommand| {
-            let mut command = Command::new(binary());
-            command.args([subcommand, "--json", "--backend", url]);
-            self.run(command).1
-        };
-        let text = run("doctor");
+        let mut command = Command::new(binary());
+        command.args(["doctor", "--json", "--backend", url]);
+        let (_, text) = self.run(command);
         let report: Value = serde_json::from_str(&text).expect(&text);
         let found = |check: &str, levels: &[&str]| -> Vec<&str> {
             let all = report["findings"].as_array().unwrap().iter();
@@ -80,24 +75,15 @@ impl Trial<'_> {
             let is_unrelated = error.contains("unknown parameter");
             return (if is_unrelated { "error" } else { "no" }, error);
         }
-        let (protection, warnings) =
-            (found("tls", &["ok", "note"]).concat(), found("tls", &["warning"]));
-        if !self.is_accurate(&protection) {
-            return ("yes, but misreported", protection);
-        }
-        if warnings.is_empty() {
-            return ("yes", protection);
-        }
-        let log = run("store");
-        let is_logged = warnings.iter().all(|it| log.matches(it).count() == 1);
-        (if is_logged { "warn" } else { "not logged once" }, log)
+        let protection = found("tls", &["ok", "note"]).concat();
+        (if self.is_accurate(&protection) { "yes" } else { "yes, but misreported" }, protection)
     }
 
     /// Returns whether `doctor` described the connection correctly.
     fn is_accurate(&self, protection: &str) -> bool {
         protection.contains(match (self.case.server, self.case.mode) {
             ("plain", _) | (_, "disable") => "not encrypted",
-            ("self-misnamed", _) | (_, "verify-ca") => "but not the host name",
+            (_, "verify-ca") => "but not the host name",
             (_, "verify-full") => "and the host name",
             _ if self.case.settings.is_empty() => "encrypted; verified nothing",
             _ => "encrypted; verified",

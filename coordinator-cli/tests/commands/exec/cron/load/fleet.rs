@@ -47,7 +47,7 @@ impl<'a> Fleet<'a> {
         fleet
     }
 
-    /// Changes the commands of a few jobs, in the file that members load from now on.
+    /// Renames a few jobs, in the file that members load from now on.
     pub(super) fn edit_crontab(&mut self) {
         self.edits += 1;
     }
@@ -165,15 +165,16 @@ impl Drop for Fleet<'_> {
 }
 
 fn crontab_entry(job: usize, edits: usize) -> String {
-    let annotation = ["", "# coordinator: retries=2 retry-delay=1s retry-interrupted\n"][job % 2];
+    let settings = ["", "retries=2 retry-delay=1s retry-interrupted"][job % 2];
     let version = if job < EDITED { edits } else { 0 };
-    let script = format!("sh job.sh {version}");
+    let script = "sh job.sh";
     let command = match job % 4 {
-        0 => script,
+        0 => script.into(),
         1 => format!("timeout 1h {script}"),
         2 => format!("setsid {script}"),
         _ => format!("{script} &"),
     };
+    let annotation = format!("# coordinator: name=job-{job}-v{version} {settings}\n");
     format!("{annotation}{}-59/{PERIOD} * * * * * * JOB={job} {command}\n", job % PERIOD)
 }
 
