@@ -82,7 +82,6 @@ def test_node_trusts_its_extra_certificates(start, serve, tmp_path):
         ("right", {"ssl": {"ca": "~/right"}}, True),
         ("right", {"ssl": {"ca": "~/misnamed"}}, False),
         ("misnamed", {"ssl": {"ca": "~/misnamed"}}, False),
-        ("right", {"ssl_ca": "~/misnamed"}, True),
         ("right", {"ssl_ca": "~/misnamed", "ssl_verify_cert": True}, False),
         ("misnamed", {"ssl_ca": "~/misnamed", "ssl_verify_cert": True}, True),
         ("misnamed", {"ssl_ca": "~/misnamed", "ssl_verify_identity": True}, False),

@@ -54,3 +54,34 @@ def test_every_shard_passes_empty_batches_and_lost_connections(start, postgres, 
     caught_up = "select count(*) from coordinator.shards where position = '2'"
     until(lambda: postgres.query(caught_up) == [8])
     assert postgres.query("select cents from balances") == [70]
+
+
+# The first event's write waits until its batch has failed, and the retry is in progress.
+LATE_BRANCH = """
+let wake, late
+async function apply(tx, row) {
+  if (!late) {
+    late = new Promise(resolve => (wake = resolve)).then(() => write(tx, row))
+    await Promise.all([late, Promise.reject(new Error('a bug'))])
+  }
+  wake()
+  await late.catch(() => {})
+  await write(tx, row)
+}
+"""
+
+
+def test_a_failed_drizzle_handlers_late_branch_applies_nothing(start, postgres):
+    postgres.query(block("sql", "create table balances"))
+    setup, _ = block("js", "new pg.Pool").split("node.shards(")
+    application = APPLICATIONS["drizzle-orm"].replace("const apply", "const write")
+    # Closing the connection would stop the branch too.
+    consumer = block("js", "from 'drizzle-orm'").replace("release(true)", "release()")
+    program = "table-guide-late-branch.mjs"
+    (ROOT / program).write_text(setup + LATE_BRANCH + application + consumer)
+
+    start(f"node {program}", DATABASE_URL=postgres.url)
+    until(lambda: postgres.query("select cents from balances") != [0])
+    caught_up = "select count(*) from coordinator.shards where position = '2'"
+    until(lambda: postgres.query(caught_up) == [8])
+    assert postgres.query("select cents from balances") == [70]

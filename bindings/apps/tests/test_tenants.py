@@ -17,8 +17,6 @@ COUNT = int(os.environ.get("COORDINATOR_TEST_TENANTS", "1000"))
 MEMBERS = ["node reports.mjs", "python -u reports.py", "python -u reports_asyncio.py"]
 DJANGO = "python -u -m django runjobs --settings billing.settings"
 IDLE_SECONDS = 12
-# A directory that contains an earlier release's `coordinator_fleet` package.
-RELEASED = os.environ.get("COORDINATOR_TEST_RELEASED_PACKAGE")
 
 
 class Fleet:
@@ -80,52 +78,6 @@ def test_tenants_that_are_due_together_all_succeed(postgres, start, recipe):
         member = start(recipe, "tenants", DATABASE_URL=postgres.url, PGPORT=postgres.port)
         until(lambda: db.execute("select from complete").rowcount or member.find("too many"))
     assert not member.find("too many|failed")
-
-
-@pytest.mark.skipif(not RELEASED, reason="COORDINATOR_TEST_RELEASED_PACKAGE isn't set")
-def test_a_released_version_shares_the_set(postgres, start):
-    def start_old():
-        command = "python -u ../tests/programs/released_set.py"
-        return start(command, "tenants", DATABASE_URL=postgres.url, PYTHONPATH=RELEASED)
-
-    def await_runs_on(member):
-        member.expect("report for", len(member.find("report for")) + 3)
-
-    everyone = range(1, 21)
-    postgres.query("create table tenants as select generate_series(1, 20) id, '@every 2s' cron")
-    postgres.query("create table reports (tenant text, due timestamptz)")
-    old = start_old()
-    with closing(Node(postgres.url, group="billing")) as observer:
-        fleet = Fleet(postgres, [old], observer)
-        until(lambda: fleet.have_run(everyone))
-        observer.pause_schedule("reports/1")
-        new = start("python -u reports.py", "tenants", DATABASE_URL=postgres.url)
-        fleet.members.append(new)
-        await_runs_on(new)
-        await_runs_on(old)
-
-        # The new version takes over the refreshing, and keeps the rows that it removes.
-        old.popen.terminate()
-        assert old.wait() == 0
-        old = start_old()
-        fleet.members.append(old)
-        await_runs_on(old)
-        postgres.query("delete from tenants where id <= 2")
-        postgres.query("insert into tenants values (21, 'invalid')")
-        fleet.await_each([1, 2], lambda status: status == "retired")
-        postgres.query("insert into tenants values (1, '@every 2s')")
-        fleet.await_each([1], lambda status: status == "paused")
-
-        # After a rollback, the old version reads the marked catalog and deletes the kept row.
-        new.popen.terminate()
-        assert new.wait() == 0
-        fleet.await_each([2], lambda status: status is None)
-        postgres.query("insert into tenants values (22, '@every 2s')")
-        until(lambda: fleet.have_run([22]))
-        fleet.await_each(range(3, 21), lambda status: status == "healthy")
-        assert fleet.status(1) == "paused"
-    runs = fleet.runs()
-    assert len(set(runs)) == len(runs)
 
 
 def test_a_table_drives_the_fleet(postgres, start, capsys):

@@ -23,9 +23,9 @@ pub(crate) fn members(members: &Members) -> Value {
         .collect()
 }
 
-pub(crate) fn health(state: State, stuck: &[String]) -> Value {
+pub(crate) fn health(state: State, stuck: &[String], stopped: &[(String, &str)]) -> Value {
     let (membership, error) = match state {
-        State::Connected(node) => return node_health(&node.health(), stuck),
+        State::Connected(node) => return node_health(&node.health(), stuck, stopped),
         State::Connecting(error) => ("joining", error),
         State::Closed => ("left", None),
     };
@@ -42,7 +42,7 @@ pub(crate) fn health(state: State, stuck: &[String]) -> Value {
     })
 }
 
-fn node_health(health: &Health, stuck: &[String]) -> Value {
+fn node_health(health: &Health, stuck: &[String], stopped: &[(String, &str)]) -> Value {
     let membership = match health.membership {
         MembershipHealth::Member { .. }
         | MembershipHealth::Alone
@@ -60,12 +60,13 @@ fn node_health(health: &Health, stuck: &[String]) -> Value {
         json!({"name": name, "error": failure.error})
     });
     let hung = stuck.iter().map(|name| json!({"name": name, "error": STUCK}));
+    let services = stopped.iter().map(|(name, error)| json!({"name": name, "error": error}));
     json!({
-        "ready": health.is_ready(),
+        "ready": health.is_ready() && stopped.is_empty(),
         "draining": health.draining,
         "membership": membership,
         "work": health.work,
-        "failures": failed.chain(failing).chain(hung).collect::<Value>(),
+        "failures": failed.chain(failing).chain(hung).chain(services).collect::<Value>(),
         "quarantine": health.quarantine.map(|left| left.as_secs_f64()),
         "login_refused": health.login_refused.as_ref().map(ToString::to_string),
         "stuck": stuck,

@@ -57,6 +57,8 @@ pub(crate) struct Terms {
     pub(crate) canceled: CancellationToken,
     /// Asks the work to drain.
     pub(crate) stopping: CancellationToken,
+    /// Fires when a leader's callback returns without having seen a drain or a loss.
+    pub(crate) detached: CancellationToken,
 }
 
 /// The result of a service's work. The guard goes with it so that the two arrive together.
@@ -105,6 +107,7 @@ impl Leases {
             is_handle: false,
             canceled: CancellationToken::new(),
             stopping: CancellationToken::new(),
+            detached: CancellationToken::new(),
         }
     }
 
@@ -144,6 +147,11 @@ impl Leases {
         let held = self.held.get(handle).ok_or_else(Error::released)?;
         held.lease()?;
         Ok(held)
+    }
+
+    /// Calls [`HeldLease::detach`], even if the lease has been lost.
+    pub(crate) fn detach(&self, handle: Handle) -> bool {
+        self.held.get(handle).is_some_and(|held| held.detach())
     }
 
     pub(crate) fn is_empty(&self) -> bool {

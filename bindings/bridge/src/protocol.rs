@@ -100,6 +100,11 @@ pub(crate) enum Call {
         lease: Handle,
         error: Option<String>,
     },
+    /// Reports that a service's callback has returned normally. The result is `true` for a term that
+    /// hasn't been asked to drain. The host must then wait for `draining` before it calls `finish`.
+    Returned {
+        lease: Handle,
+    },
     /// Answers a `callback` event with `{user, password}` or a list of item names or rows.
     Reply {
         id: Handle,

@@ -1,7 +1,7 @@
 //! Tracks a node's services and their callbacks, so that the same work never runs twice in it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio_util::sync::CancellationToken;
 
@@ -16,6 +16,8 @@ pub(crate) struct Entry {
     pub(crate) canceled: CancellationToken,
     pub(crate) stopping: CancellationToken,
     pub(crate) ended: CancellationToken,
+    /// Why the service has stopped working. The node isn't ready while it has such a service.
+    pub(crate) failure: OnceLock<&'static str>,
 }
 
 impl Entry {
@@ -53,6 +55,15 @@ impl Registry {
         if let Some(service) = self.services.remove(id) {
             service.ended.cancel();
         }
+    }
+
+    /// Returns the label and the error of each service that has stopped working.
+    pub(crate) fn failures(&self) -> Vec<(String, &'static str)> {
+        let services = self.services.values().into_iter();
+        services
+            .filter(|service| !service.is_ending())
+            .filter_map(|service| Some((service.label.clone(), *service.failure.get()?)))
+            .collect()
     }
 
     /// Asks one service or all of them to drain, and waits until their work no longer has leases.

@@ -141,13 +141,17 @@ pub(crate) fn call(session: &Arc<Session>, call: Call) -> Result<Value, Error> {
     Ok(match call {
         Call::Cancel { id } => cancel(session.clone(), id).into(),
         Call::Finish { lease, error } => session.leases.finish(lease, error).into(),
+        Call::Returned { lease } => session.leases.detach(lease).into(),
         Call::Reply { id, value, error } => {
             session.callbacks.reply(id, error.map_or(Ok(value), Err)).into()
         }
         Call::TrustLeft { lease } => {
-            held(lease).map_or(0.0, |held| held.view.trust_left().as_secs_f64()).into()
+            let held = held(lease).inspect(|held| held.mark_watched());
+            held.map_or(0.0, |held| held.view.trust_left().as_secs_f64()).into()
         }
-        Call::IsDraining { lease } => held(lease)?.is_draining().into(),
+        Call::IsDraining { lease } => {
+            held(lease).inspect(|it| it.mark_watched())?.is_draining().into()
+        }
         Call::Progress { lease } => held(lease)?.view.progress().into(),
         Call::Owns { lease, key } => held(lease)?.owns(&key)?.into(),
         Call::TokenOf { lease, name } => held(lease)?.part(&name)?.token.get().into(),
@@ -167,7 +171,11 @@ pub(crate) fn call(session: &Arc<Session>, call: Call) -> Result<Value, Error> {
                 .map_err(|error| Error::new(Kind::Invalid, error))?
                 .into()
         }
-        Call::Health => json::health(session.connection.state(), &session.leases.stuck()),
+        Call::Health => json::health(
+            session.connection.state(),
+            &session.leases.stuck(),
+            &session.services.failures(),
+        ),
         Call::Metrics => render_metrics(session)?.into(),
     })
 }
@@ -198,7 +206,8 @@ async fn connect(session: &Session, id: Handle, options: Connect) -> Result<Valu
 }
 
 fn render_metrics(session: &Session) -> Result<String, Error> {
-    let is_ready = session.connection.now().is_ok_and(|node| node.health().is_ready());
+    let is_ready = session.connection.now().is_ok_and(|node| node.health().is_ready())
+        && session.services.failures().is_empty();
     let Some(metrics) = session.metrics.get() else {
         return Err(Error::new(Kind::Invalid, "set the node's `metrics` option first"));
     };

@@ -1,20 +1,19 @@
 //! Elections, schedules, shards and items whose work runs in the host.
 
+mod election;
 mod schedules;
 mod slots;
 mod work;
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use coordinator_node::__private::run_restartable;
 use coordinator_node::{
     DEFAULT_SHARDS, ElectionConfig, ItemConfig, ItemSource, Node, RunError, ShardConfig,
 };
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -41,6 +40,7 @@ pub(crate) async fn serve(
         canceled,
         stopping: CancellationToken::new(),
         ended: CancellationToken::new(),
+        failure: OnceLock::new(),
     });
     let registry = &session.services;
     let others = registry.add(entry.clone());
@@ -158,19 +158,7 @@ impl Runner<'_> {
         let config = configure!(
             config, options, ttl, priority, drain_timeout, stall_limit; survive_restarts
         );
-        let cool_down = config.cool_down;
-        let election = self.node.election(config);
-        loop {
-            match run_restartable(&election, |term| worker.clone().run(Guard::Term(term))).await {
-                // The node has logged the failure. Giving up would leave the fleet without a
-                // leader once every member had failed once.
-                Err(RunError::Work { .. }) => timeout(cool_down, self.node.draining()).await.ok(),
-                ended => return ended,
-            };
-            if let Some(finished) = worker.registry.running(&self.entry.label) {
-                finished.run_until_cancelled(self.node.draining()).await;
-            }
-        }
+        election::run(&self.node, config, worker).await
     }
 
     async fn schedule(self, options: Schedule, kind: ScheduleKind) -> Result<(), RunError> {

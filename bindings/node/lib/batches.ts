@@ -1,11 +1,13 @@
-import { scheduler } from 'node:timers/promises'
-
-import { checkWork } from './arguments.js'
+import { checkWork, expect, hasMethods, isRecord } from './arguments.js'
+import { interruptBranches, runGuarded } from './failed-handlers.js'
 import { type PostgresClient, type QueryFunction, relay } from './fence.js'
 import type { Lease } from './lease.js'
 
-/** How long a failed handler's error waits for its connection, in milliseconds. */
-const INTERRUPT_TIMEOUT = 5000
+/** Options for `Batch.claimIn`. */
+export interface ClaimOptions {
+  /** The `pg` client that the query function uses, so that it can reject late queries. */
+  client?: PostgresClient
+}
 
 /** The next part of a table that a shard can read, from `Shard.batches`. */
 export class Batch {
@@ -27,6 +29,8 @@ export class Batch {
    * or fewer if the work failed. At repeatable read or serializable, this must be the
    * transaction's first query.
    *
+   * If `work` fails, a `pg` client rejects any later query from the code that `work` started.
+   *
    * @param client A `pg` client, or a function that runs SQL in the transaction.
    *
    * @throws {LeaseLostError} If the lease is lost.
@@ -35,12 +39,15 @@ export class Batch {
   async claimIn<T>(
     client: PostgresClient | QueryFunction,
     work: (ids: bigint[]) => T | PromiseLike<T>,
+    options?: ClaimOptions,
   ): Promise<T> {
     checkWork(work)
+    const pgClient = namedClient(options) ?? (typeof client === 'function' ? undefined : client)
     const { ids = [] } = await relay(this.#lease, client, { claim_batch: this.#handle })
     let result: T
     try {
-      result = await work(ids.map(BigInt))
+      const handle = () => work(ids.map(BigInt))
+      result = await (pgClient ? runGuarded(pgClient, handle) : handle())
     } catch (error) {
       await interruptBranches(client)
       throw error
@@ -50,34 +57,12 @@ export class Batch {
   }
 }
 
-/**
- * Fails the statements that a failed handler's other branches have queued on `client` (C8).
- * `Promise.all` leaves those branches running, so their next writes would follow the caller's
- * rollback, and commit on their own.
- */
-async function interruptBranches(client: PostgresClient | QueryFunction): Promise<void> {
-  let timer: NodeJS.Timeout | undefined
-  const timeout = new Promise<'timeout'>(resolve => {
-    timer = setTimeout(resolve, INTERRUPT_TIMEOUT, 'timeout')
-  })
-  const send = async (text: string) => {
-    try {
-      await (typeof client === 'function' ? client(text) : client.query({ text, rowMode: 'array' }))
-      return 'done'
-    } catch {
-      return 'failed'
-    }
-  }
-  const run = (sql: string) => Promise.race([send(sql), timeout])
-  try {
-    if ((await run('savepoint coordinator_failed')) !== 'done') return
-    if ((await run("select cast('the handler of a batch failed' as integer)")) === 'timeout') return
-    // A driver that pipelines can deliver a branch's result together with that error. Let the
-    // branch send its next statement while the transaction is still aborted.
-    await scheduler.yield()
-    // In an aborted transaction, a commit would roll back without an error.
-    await run('rollback to savepoint coordinator_failed')
-  } finally {
-    clearTimeout(timer)
-  }
+function namedClient(options: unknown = {}): PostgresClient | undefined {
+  const isValid = isRecord(options) && Object.keys(options).every(it => it === 'client')
+  expect(isValid, 'options', 'an object such as `{ client }`')
+  const { client } = options as ClaimOptions
+  if (client === undefined) return undefined
+  const isClient = hasMethods(client, 'query', 'escapeLiteral')
+  expect(isClient, 'options.client', 'the `pg` client that runs the transaction, not a pool')
+  return client
 }

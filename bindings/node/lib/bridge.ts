@@ -179,7 +179,7 @@ export class Bridge {
     try {
       this.call({ reply: { id, value: await callback?.get() } })
     } catch (error) {
-      this.log('error', `${callback?.name ?? 'a callback'} failed: ${stackTrace(error)}`)
+      this.log('error', `${callback?.name ?? 'a callback'} failed: `, {}, stackTrace(error))
       this.call({ reply: { id, error: summarize(error) } })
     }
   }

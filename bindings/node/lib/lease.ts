@@ -27,6 +27,7 @@ export class Lease {
   #drain?: Promise<void>
   #isReleased = false
   #loss?: Error
+  #hasReportedLoss = false
 
   /** @internal */
   constructor(bridge: Bridge, { handle, key, service }: Grant) {
@@ -195,6 +196,16 @@ export class Lease {
     return this.#handle
   }
 
+  /** @internal Whether the work has been told of a loss, by an error or by `signal`. */
+  get hasReportedLoss(): boolean {
+    return this.#hasReportedLoss
+  }
+
+  /** @internal */
+  get isReleased(): boolean {
+    return this.#isReleased
+  }
+
   /** @internal Runs an operation. The lease can expire while its result is queued. */
   protected async request(operation: Request): Promise<unknown> {
     try {
@@ -230,7 +241,10 @@ export class Lease {
     if (this.#isReleased) {
       this.#loss ??= new LeaseLostError(`the lease on \`${this.key}\` was released`, 'released')
     }
-    if (this.#loss) throw this.#loss
+    if (this.#loss) {
+      this.#hasReportedLoss = true
+      throw this.#loss
+    }
     try {
       return this.bridge.token(this.handle)
     } catch (error) {

@@ -1,5 +1,6 @@
 import { checkWork, expect, integer, optionsAndWork, text } from './arguments.js'
 import type { Bridge, Grant } from './bridge.js'
+import { Callback } from './callbacks.js'
 import { ClosedError, InvalidError, LeaseLostError } from './errors.js'
 import { Lease, type Work } from './lease.js'
 import type { LockOptions } from './options.js'
@@ -160,7 +161,7 @@ async function acquireAndRun(
 async function runAndRelease(lock: Lock, work: Work<Lock>): Promise<unknown> {
   let result
   try {
-    result = await work(lock)
+    result = await Callback.run(work, lock, Callback.current())
   } catch (cause) {
     await lock.release().catch((loss: unknown) => {
       // Libraries report an aborted signal in different ways, so give callers one error to catch.

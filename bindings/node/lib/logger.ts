@@ -16,8 +16,15 @@ export interface LogRecord {
   fields: Record<string, unknown>
 }
 
-/** Writes a log message, and never throws. */
-export type Log = (level: keyof Logger, message: string, fields?: LogRecord['fields']) => void
+/** Writes a log message, followed by the result of `stackTrace` if there is one. Never throws. */
+export type Log = (
+  level: keyof Logger,
+  message: string,
+  fields?: LogRecord['fields'],
+  trace?: string,
+) => void
+
+const ESCAPES: Partial<Record<string, string>> = { '\t': '\\t', '\n': '\\n', '\r': '\\r' }
 
 interface LogOptions {
   onLog?: (record: LogRecord) => unknown
@@ -28,11 +35,17 @@ interface LogOptions {
 /** Without `onLog` or `logger`, prints warnings and errors, or everything if `debug` is set. */
 export function createLog({ onLog, logger, debug }: LogOptions): Log {
   const write = onLog ?? (logger && (({ level, message }: LogRecord) => logger[level]?.(message)))
-  return (level, message, fields = {}) => {
+  return (level, text, fields = {}, trace = '') => {
+    const message = escaped(text) + trace
     const print = () => printIfPossible(`coordinator ${level}: ${message}`)
     if (write) new Promise(resolve => resolve(write({ level, message, fields }))).catch(print)
     else if (debug || level === 'error' || level === 'warn') print()
   }
+}
+
+/** Escapes control characters, because names and errors can contain anything. */
+function escaped(text: string): string {
+  return text.replace(/\p{Cc}/gu, it => ESCAPES[it] ?? `\\u{${it.charCodeAt(0).toString(16)}}`)
 }
 
 function printIfPossible(line: string): void {
@@ -50,8 +63,9 @@ export function summarize(error: unknown): string {
 
 /** Returns the stack traces of an error and its causes. Other properties could contain secrets. */
 export function stackTrace(error: unknown, depth = 5): string {
-  if (!isError(error)) return describe(error)
-  const stack = error.stack ?? summarize(error)
+  if (!isError(error)) return escaped(describe(error))
+  const lines = (error.stack ?? summarize(error)).split(/\n(?= +at )/)
+  const stack = lines.map(escaped).join('\n')
   if (error.cause === undefined || depth === 0) return stack
   return `${stack}\ncaused by ${stackTrace(error.cause, depth - 1)}`
 }

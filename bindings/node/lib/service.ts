@@ -2,6 +2,7 @@ import { AsyncResource } from 'node:async_hooks'
 
 import { checkWork } from './arguments.js'
 import { type Bridge, type Grant, MAX_DELAY, type Request } from './bridge.js'
+import { Callback } from './callbacks.js'
 import { ClosedError, InvalidError, TimeoutError } from './errors.js'
 import { Lease, type Work } from './lease.js'
 import { stackTrace, summarize } from './logger.js'
@@ -84,6 +85,7 @@ export class Service implements AsyncDisposable {
   readonly #id: number
   readonly #unlist: () => void
   readonly #running = new Set<Promise<void>>()
+  #isStopping = false
 
   /** @internal */
   constructor(bridge: Bridge, definition: Definition) {
@@ -120,6 +122,7 @@ export class Service implements AsyncDisposable {
    */
   stop(options?: StopOptions): Promise<void> {
     convert(STOP, options)
+    this.#isStopping = true
     this.#unlist()
     // This only fails if the node has closed, which has stopped the service too.
     if (options?.drain)
@@ -158,9 +161,9 @@ export class Service implements AsyncDisposable {
   async #call(lease: Lease): Promise<unknown> {
     const { work, aroundRun } = this.#definition as Definition & { work: Work<Lease> }
     lease.check()
-    if (!aroundRun) return work(lease)
+    const run = () => Callback.run(work, lease)
+    if (!aroundRun) return run()
     let running: Promise<unknown> | undefined
-    const run = async () => await work(lease)
     try {
       await aroundRun(lease, () => (running ??= run()))
     } finally {
@@ -176,11 +179,13 @@ export class Service implements AsyncDisposable {
     try {
       const isDue = lease instanceof ScheduledRun && !lease.manual
       if (!(isDue && this.#definition.skipsDueRuns)) await this.#call(lease)
+      if (this.#isStopping || lease.hasReportedLoss) return
+      if (this.#bridge.call({ returned: { lease: lease.handle } })) await lease.waitForDrain()
     } catch (error) {
       if (!lease.isInterruption(error)) {
         failure = summarize(error)
         const { key, service } = lease
-        this.#bridge.log('error', `work on \`${key}\` threw ${stackTrace(error)}`, { key, service })
+        this.#bridge.log('error', `work on \`${key}\` threw `, { key, service }, stackTrace(error))
       }
     } finally {
       lease.finish(failure)

@@ -2,6 +2,7 @@ import { setMaxListeners } from 'node:events'
 
 import { expect } from './arguments.js'
 import type { Bridge, Request } from './bridge.js'
+import { Callback } from './callbacks.js'
 import { ClosedError } from './errors.js'
 
 type Decode<T> = (item: unknown, payload: Buffer) => T
@@ -12,12 +13,21 @@ interface Holder {
   readonly handle: number
   readonly signal: AbortSignal
   readonly draining: boolean
+  readonly isReleased: boolean
   check(): void
 }
+
+/** A loop that ends because `next` threw doesn't close its stream, which may have other readers. */
+const abandoned = new FinalizationRegistry<{ bridge: Bridge; id: unknown }>(({ bridge, id }) =>
+  bridge.call({ cancel: { id } }),
+)
 
 /**
  * A subscription or watch, to read with `for await`. It ends when you leave the loop, call `close`,
  * or close the node.
+ *
+ * In a callback that has lost its lease, a read delivers nothing, and throws `LeaseLostError` if the
+ * callback is still running a second later. The stream stays open, and keeps its unread items.
  */
 export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
   readonly #bridge: Bridge
@@ -30,6 +40,8 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
   #items: T[] = []
   #fetching?: Promise<void>
   #isClosed = false
+  #closed?: Promise<void>
+  #onClosed?: () => void
 
   /** @internal */
   constructor(bridge: Bridge, source: Request, signal?: AbortSignal, decode?: Decode<T>) {
@@ -64,7 +76,16 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
 
   /** Waits for the next item. */
   async next(): Promise<IteratorResult<T, undefined>> {
-    while (!this.#isClosed && this.#items.length === 0) await (this.#fetching ??= this.#fetch())
+    const callbacks = Callback.current().filter(it => it.lease !== this.#lease)
+    while (!this.#isClosed) {
+      const stale = callbacks.find(it => it.isStale)
+      if (stale) {
+        await this.#holdBack(stale)
+      } else if (this.#items.length === 0) {
+        const fetching = (this.#fetching ??= this.#fetch())
+        await (callbacks.length > 0 ? Callback.race(callbacks, fetching) : fetching)
+      } else break
+    }
     this.#signal?.throwIfAborted()
     // The lease can end while an item is queued.
     this.#lease?.check()
@@ -79,6 +100,8 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
     if (this.#isClosed) return
     this.#isClosed = true
     this.#items = []
+    this.#onClosed?.()
+    if (this.#closed) abandoned.unregister(this)
     this.#signal?.removeEventListener('abort', this.#onAbort)
     this.#lease?.signal.removeEventListener('abort', this.#onAbort)
     if (this.#id !== undefined) this.#bridge.call({ cancel: { id: this.#id } })
@@ -97,6 +120,14 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
   /** Closes the stream at the end of an `await using` block. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.return()
+  }
+
+  async #holdBack(stale: Callback): Promise<void> {
+    if (!this.#closed) {
+      this.#closed = new Promise(resolve => (this.#onClosed = resolve))
+      abandoned.register(this, { bridge: this.#bridge, id: this.#id }, this)
+    }
+    if (!(await stale.outwait(this.#closed)) && stale.isStale) stale.lease.check()
   }
 
   async #fetch(): Promise<void> {

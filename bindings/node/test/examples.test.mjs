@@ -8,8 +8,7 @@ import {
   hasPrograms,
   readmePrograms,
   readmeVersions,
-  recordings,
-} from './compatibility/recordings.mjs'
+} from './compatibility/baseline.mjs'
 import { ROOT, test, until } from './support/harness.mjs'
 import { POSTGRES, postgresClient, usePostgres, useSqlite } from './support/stores.mjs'
 
@@ -30,7 +29,7 @@ function testEach(versions, name, ...rest) {
 const [JOB, SHARDS, FENCE] = ['job', 'shards', 'fence'].map(readmeVersions)
 const EXPRESS = exampleVersions('express-cluster.mjs')
 
-if (!recordings().every(hasPrograms)) {
+if (!hasPrograms()) {
   const reason =
     'released programs are read from git; run `git fetch --unshallow` if this clone is shallow, ' +
     'and then `cargo xtask bindings test`'

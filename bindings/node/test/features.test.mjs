@@ -56,11 +56,6 @@ test('a leadership handle is right after the event loop was blocked', async t =>
   assert.equal(leadership.term, null)
 })
 
-test('an election that returns is reported', async t => {
-  await (await t.connect()).election('e', () => {}).done
-  await t.logged(/^warn: .*no longer the leader.*`leadership`/)
-})
-
 test('a multi-lock holds each lock', async t => {
   const node = await t.connect()
   await node.locks(['b', 'a'], async held => {

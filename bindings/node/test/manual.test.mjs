@@ -1,18 +1,19 @@
-// Runs the Node programs that the manual marks for CI. `CONTRIBUTING.md` describes the marks.
+// Runs the Node programs that the current and released manuals mark for CI. `CONTRIBUTING.md`
+// describes the marks.
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
+import { versions } from './compatibility/baseline.mjs'
 import { ROOT, setting, test, unique, until } from './support/harness.mjs'
 import { POSTGRES, postgresClient, REDIS, useRedis } from './support/stores.mjs'
 
-const MANUAL = join(ROOT, '../../docs')
-
 /** @returns {{ name: string, source: string, prints: string, exits: boolean, setup: string }[]} */
-function programs() {
-  const pages = readdirSync(MANUAL).filter(name => name.endsWith('.md'))
+function programs(project) {
+  const manual = join(project, '../../docs')
+  const pages = readdirSync(manual).filter(name => name.endsWith('.md'))
   const found = pages.flatMap(page => {
-    const marks = readFileSync(join(MANUAL, page), 'utf8').split('<!-- CI: ').slice(1)
+    const marks = readFileSync(join(manual, page), 'utf8').split('<!-- CI: ').slice(1)
     return marks.flatMap((marked, number) => {
       const [mark] = marked.split(' -->')
       const source = marked.split('\n## ')[0].match(/```js\n(.*?)```/s)?.[1]
@@ -39,11 +40,11 @@ async function useDatabase(t, setup) {
     .finally(() => client.end())
 }
 
-for (const { name, source, prints, exits, setup } of programs()) {
+for (const { name, label, source, prints, exits, setup } of versions(programs)) {
   const needsDatabase = source.includes('DATABASE_URL')
   const needsRedis = source.includes('REDIS_URL')
   const needs = (needsDatabase && POSTGRES) || (needsRedis && REDIS) || {}
-  test(`${name} prints "${prints}"`, needs, async t => {
+  test(`${name} prints "${prints}" (${label})`, needs, async t => {
     if (needsDatabase) await useDatabase(t, setup)
     if (source.includes('spill=always')) t.url += `${t.url.includes('?') ? '&' : '?'}spill=always`
     if (needsRedis) await useRedis(t)

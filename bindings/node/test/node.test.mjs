@@ -144,7 +144,7 @@ test('a logger only receives debug messages if `debug` is set', async t => {
       },
     }
     const node = await t.connect({ logger, debug })
-    await node.election('e', () => {}).done
+    await new Promise(resolve => node.election('e', resolve))
     await node.close()
     assert.equal(logger.count > 0, debug)
   }

@@ -3,9 +3,9 @@ import * as fs from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 
+import { API, BASELINE, hasPrograms, PACKAGE } from './compatibility/baseline.mjs'
 import { check } from './compatibility/check.mjs'
 import { transpile } from './compatibility/compiler.mjs'
-import { PACKAGE, recordings, releaseOf } from './compatibility/recordings.mjs'
 import { NO_SAMPLE } from './compatibility/runtime.mjs'
 import { ROOT, test } from './support/harness.mjs'
 
@@ -44,29 +44,8 @@ const BREAKS = {
     '$1 Error',
     /InvalidError: is no longer an instance of `CoordinatorError`/,
   ],
-}
-/** These only affect what 0.1.3 added. */
-const BREAKS_SINCE_0_1_3 = {
   'removed helper': [/\bloseLease\b/g, 'dropLease', /loseLease: was removed/],
   'removed decorator': [/\bOnItem\b/g, 'OnEach', /OnItem: was removed/],
-  'renamed option': [/\bkeepRuns\b/g, 'maxRuns', /ScheduleOptions\.keepRuns: was removed/],
-  'field that is only declared': [/\bnextRun: (?!Date)/g, 'next: ', /ScheduleReport\.nextRun: is /],
-}
-/** These only affect what 0.1.4 added. */
-const BREAKS_SINCE_0_1_4 = {
-  'renamed method': [/\bremoveSchedule\b/g, 'deleteSchedule', /Node\.removeSchedule: was removed/],
-  'renamed option': [/\bfireSchedules\b/g, 'fire', /TestOptions\.fireSchedules: was removed/],
-  'narrowed field': [/ \| number \| bigint;/g, ' | number;', /ScheduleRow\.name: .*bigint/],
-}
-/** These only affect what 0.1.5 added. */
-const BREAKS_SINCE_0_1_5 = {
-  'renamed method': [/\bwaitForRows\b/g, 'nextRows', /Lease\.waitForRows: was removed/],
-  'renamed option': [/\bkeepRemoved\b/g, 'keepFor', /ScheduleSetOptions\.keepRemoved: was removed/],
-}
-/** These only affect what 0.1.6 added. */
-const BREAKS_SINCE_0_1_6 = {
-  'renamed method': [/\bconsume\(/g, 'read(', /Shard\.consume: was removed/],
-  'renamed option': [/\bidleTimeout\?/g, 'idle?', /BatchOptions\.idleTimeout: was removed/],
 }
 /** Only the call forms depend on this: the type of `load()` without a type argument. */
 const CHANGED_DEFAULT_TYPE = [/ load<T = unknown>/g, ' load<T = string>']
@@ -87,14 +66,14 @@ const COMPATIBLE_CHANGES = [
   ],
 ]
 
-test('the API is compatible with every release', SLOW, async t => {
-  const problems = await check(t.directory(ROOT), recordings())
-  assert.ok(problems.length === 0, `the package breaks a released API:\n${problems.join('\n')}`)
+test('the API is compatible with the baseline', SLOW, async t => {
+  const report = await check(t.directory(ROOT), BASELINE)
+  assert.ok(report.length === 0, `the package breaks the released API:\n${report.join('\n')}`)
 })
 
-for (const recording of recordings().filter(it => fs.existsSync(join(it, 'call-forms.mts')))) {
-  test(`the call forms of ${releaseOf(recording)} run as ESM and CommonJS`, async t => {
-    const source = fs.readFileSync(join(recording, 'call-forms.mts'), 'utf8')
+if (hasPrograms()) {
+  test('the released call forms run as ESM and CommonJS', async t => {
+    const source = fs.readFileSync(join(BASELINE, 'node/call-forms.mts'), 'utf8')
     const children = ['m', 'c'].map(format => {
       const program = join(t.directory(ROOT), `call-forms.${format}js`)
       fs.writeFileSync(program, transpile(source, `call-forms.${format}ts`))
@@ -108,45 +87,31 @@ for (const recording of recordings().filter(it => fs.existsSync(join(it, 'call-f
 }
 
 test('planted breaks are reported, and compatible changes are accepted', SLOW, async t => {
-  // A new recording must be as strict as the old ones.
-  const releases = t.directory()
-  assert.equal(await t.spawn([RECORD, 'next', '--releases', releases]).exited, 0)
-  const all = [...recordings(), join(releases, 'next/node')]
+  // With a baseline of the installed package, deliberate breaks don't affect the planted ones.
+  const baseline = t.directory()
+  fs.cpSync(BASELINE, baseline, { recursive: true })
+  assert.equal(await t.spawn([RECORD, baseline]).exited, 0)
+  const [listed, stale] = ['OnShard', 'Node.lock'].map(it => `${API}: ${it}: was removed`)
+  fs.writeFileSync(join(baseline, 'breaks.txt'), `${listed}\n${stale}\n`)
 
   // Checking the breaks one at a time would be slow.
-  const breaks = [
-    BREAKS,
-    BREAKS_SINCE_0_1_3,
-    BREAKS_SINCE_0_1_4,
-    BREAKS_SINCE_0_1_5,
-    BREAKS_SINCE_0_1_6,
-  ]
-  const broken = editedPackage(t, [...breaks.flatMap(Object.values), CHANGED_DEFAULT_TYPE])
-  const report = (await check(broken, all)).join('\n')
-  for (const release of all.map(releaseOf)) {
-    const count = { '39d64bfd': 1, '0ddda720': 2, ce084ac7: 3, cd0929e0: 4 }[release]
-    const tables = breaks.slice(0, count)
-    for (const [name, [, , expected]] of tables.flatMap(Object.entries)) {
-      const line = new RegExp(`^${release}: ${expected.source}`, 'm')
-      assert.match(report, line, `${name} wasn't reported for ${release}:\n${report}`)
-    }
+  const edits = [...Object.values(BREAKS), CHANGED_DEFAULT_TYPE, [/\bOnShard\b/g, 'OnPart']]
+  const report = (await check(editedPackage(t, edits), baseline)).join('\n')
+  for (const [name, [, , expected]] of Object.entries(BREAKS)) {
+    const line = new RegExp(`^${API}: ${expected.source}`, 'm')
+    assert.match(report, line, `${name} wasn't reported:\n${report}`)
   }
-  assert.match(report, /call-forms\.mts:\d+: .*Exactly<string \| undefined, unknown>/)
+  assert.ok(!report.includes(listed), report)
+  assert.ok(report.includes(`stale entries from tests/released/breaks.txt:\n${stale}`), report)
+  if (hasPrograms()) {
+    assert.match(report, /call-forms\.mts:\d+: .*Exactly<string \| undefined, unknown>/)
+  }
 
-  const problems = await check(editedPackage(t, COMPATIBLE_CHANGES), all)
+  fs.writeFileSync(join(baseline, 'breaks.txt'), '')
+  const entries = (await check(editedPackage(t, COMPATIBLE_CHANGES), baseline)).slice(1)
   // A new type doesn't need a sample until it is released.
-  const unexpected = problems.filter(it => !(it.startsWith('next: ') && it.endsWith(NO_SAMPLE)))
+  const unexpected = entries.filter(it => !it.endsWith(NO_SAMPLE))
   assert.deepEqual(unexpected, [])
-})
-
-test('a recording is never overwritten', async t => {
-  const releases = t.directory()
-  const recording = join(releases, 'old/node')
-  fs.mkdirSync(recording, { recursive: true })
-  const child = t.spawn([RECORD, 'old', '--releases', releases])
-  assert.equal(await child.exited, 1)
-  assert.match(child.errors[0], /already exists/)
-  assert.deepEqual(fs.readdirSync(recording), [])
 })
 
 /** Returns a project that depends on an edited copy of the package. */

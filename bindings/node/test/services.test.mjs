@@ -29,14 +29,13 @@ test('a closing leader drains before the standby takes over', async t => {
   assert.ok((await next(terms, term => term?.leader === b.id)).token > first.token)
 })
 
-test('a leader campaigns again after throwing, and resigns by returning', async t => {
+test('a leader campaigns again after throwing', async t => {
   const node = await t.connect()
   let terms = 0
-  const service = node.election('e', () => {
+  node.election('e', () => {
     if (++terms === 1) throw new Error('boom', { cause: new Error('root') })
   })
-  await service.done
-  assert.equal(terms, 2)
+  await until(() => terms === 2)
   await t.logged(/^error: .*boom.*services\.test\.mjs.*caused by Error: root/s)
 })
 
@@ -45,8 +44,8 @@ test('work can throw any value', async t => {
   const values = [undefined, null, Symbol(), Object.create(null), new Error('\ud800')]
   const results = values.map(async (value, i) => {
     let terms = 0
-    await node.election(`e${i}`, () => ++terms === 1 && Promise.reject(value)).done
-    assert.equal(terms, 2)
+    node.election(`e${i}`, () => ++terms === 1 && Promise.reject(value))
+    await until(() => terms === 2)
   })
   await Promise.all(results)
 })
@@ -173,6 +172,19 @@ test("a stopped election's work gets the election's own drain timeout", async t 
   let hasTakenOver = false
   b.election('e', () => (hasTakenOver = true))
   await until(() => hasTakenOver)
+})
+
+test('control characters are escaped in logs, but a stack trace keeps its lines', async t => {
+  const node = await t.connect()
+  const forged = 'a\nERROR forged\x1b[2J\x85'
+  node.schedule('@every 1s', { name: 'job' }, () => {
+    throw new Error(forged, { cause: { message: forged } })
+  })
+  const escaped = String.raw`a\nERROR forged\u{1b}[2J\u{85}`
+  assert.ok((await t.logged(/^warn: .*failed after/)).endsWith(escaped))
+  const trace = await t.logged(/^error: .*threw/)
+  assert.ok(trace.includes(`Error: ${escaped}\n    at `), trace)
+  assert.ok(trace.endsWith(`\ncaused by ${escaped}`), trace)
 })
 
 test("a thrown object's properties aren't logged", async t => {

@@ -1,6 +1,10 @@
 // Consuming a table with `shard.batches`.
 import assert from 'node:assert/strict'
+import { EventEmitter, once } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
+import { promisify } from 'node:util'
+
+import pg from 'pg'
 
 import { test, until } from './support/harness.mjs'
 import { POSTGRES, postgresClient, usePostgres } from './support/stores.mjs'
@@ -71,6 +75,74 @@ for (const [name, client] of [
     }),
   )
 }
+
+for (const [name, claim] of [
+  ['a pg client', (batch, db, work) => batch.claimIn(db, work)],
+  [
+    'a named client',
+    (batch, db, work) => batch.claimIn(sql => db.query(sql), work, { client: db }),
+  ],
+]) {
+  test(`a failed handler's late queries are rejected, with ${name}`, POSTGRES, t =>
+    consume(t, async ({ shard, db, table }) => {
+      const batch = await next(shard.batches(table))
+      const sql = `delete from ${table}`
+      const forms = [
+        () => db.query(sql),
+        () => promisify(done => void db.query(sql, [], done))(),
+        () => promisify(callback => void db.query({ text: sql, callback }))(),
+        () => once(db.query(new pg.Query(sql)), 'end'),
+      ]
+      const signals = new EventEmitter()
+      const after = moment => forms.map(form => once(signals, moment).then(form))
+      const branches = {}
+      const fail = () => {
+        for (const moment of ['rollback', 'retry']) branches[moment] = after(moment)
+        throw new Error('a bug')
+      }
+      const wake = async moment => {
+        signals.emit(moment)
+        for (const { reason } of await Promise.allSettled(branches[moment])) {
+          assert.match(String(reason), /InvalidError.*handler that has already failed/)
+        }
+      }
+      await db.query('begin')
+      await assert.rejects(claim(batch, db, fail), /a bug/)
+      await db.query('rollback')
+      await wake('rollback')
+      await db.query('begin')
+      await claim(batch, db, () => wake('retry').then(() => db.query('select')))
+      await db.query('commit')
+      assert.equal((await db.query(`select from ${table}`)).rowCount, 3)
+    }),
+  )
+}
+
+test('late queries run after a success, or on another client', POSTGRES, t =>
+  consume(t, async ({ shard, db, table, admin }) => {
+    const batch = await next(shard.batches(table))
+    const signals = new EventEmitter()
+    const late = []
+    const leave = client => late.push(once(signals, 'end').then(() => client.query('select')))
+    const fail = client => () => {
+      leave(client)
+      throw new Error('a bug')
+    }
+    for (const [client, other] of [
+      [db, admin],
+      [admin, db],
+    ]) {
+      await client.query('begin')
+      await assert.rejects(batch.claimIn(client, fail(other)), /a bug/)
+      await client.query('rollback')
+    }
+    await db.query('begin')
+    await batch.claimIn(db, () => leave(db))
+    await db.query('commit')
+    signals.emit('end')
+    for (const query of late) assert.equal((await query).rowCount, 1)
+  }),
+)
 
 test("a failed handler's other branches don't outlive its rollback in a pipeline", POSTGRES, t =>
   consume(t, async ({ shard, db, table }) => {
@@ -161,6 +233,9 @@ test('mistakes are explained', POSTGRES, t =>
     }
     const batch = await next(shard.batches(table))
     await assert.rejects(batch.claimIn(db), /InvalidError.*work must be a function/)
+    for (const options of [db, { clients: db }, { client: new pg.Pool() }]) {
+      await assert.rejects(batch.claimIn(db, assert.fail, options), /InvalidError.*options/)
+    }
     await assert.rejects(batch.claimIn(db, assert.fail), /InvalidError.*begin a transaction/)
   }),
 )

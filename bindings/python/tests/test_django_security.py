@@ -7,7 +7,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from coordinator_fleet.django import _node
 
-CA = "ssl-ca=a&tls_strict=true"
+CA = "ssl-ca=a"
 
 
 @pytest.fixture
@@ -40,15 +40,14 @@ def derive(monkeypatch):
         ("pymysql", {"ssl_cert": "c"}, "ssl-mode=required&ssl-cert=c&ssl-key=c"),
         ("pymysql", {"ssl_ca": "a", "ssl_disabled": True}, ""),
         ("MySQLdb", {"ssl": {"ca": "a"}}, f"ssl-mode=verify_ca&{CA}"),
-        ("MySQLdb", {"ssl": {"ca": "a"}, "ssl_mode": "VERIFY_CA"}, "ssl-mode=VERIFY_CA&ssl-ca=a"),
+        ("MySQLdb", {"ssl": {"ca": "a"}, "ssl_mode": "VERIFY_CA"}, f"ssl-mode=VERIFY_CA&{CA}"),
         ("MySQLdb", {"ssl_mode": "DISABLED"}, "ssl-mode=DISABLED"),
         ("MySQLdb", {"charset": "utf8mb4"}, ""),
     ],
 )
-def test_supported_options_are_applied(derive, caplog, driver, options, query):
+def test_supported_options_are_applied(derive, driver, options, query):
     assert derive(driver, options) == query
-    assert "tls_strict=true" in derive(driver, options, tls_strict=True)
-    assert "security options" not in caplog.text
+    assert derive(driver, options, tls_strict=True) == query
 
 
 @pytest.mark.parametrize(
@@ -65,11 +64,11 @@ def test_supported_options_are_applied(derive, caplog, driver, options, query):
         ("MySQLdb", {"ssl": '{"passphrase":"hunter2"}'}, "ssl given as a string"),
     ],
 )
-def test_other_options_are_reported(derive, caplog, driver, options, name):
-    assert derive(driver, options).lower() in ("", "ssl-mode=required")
-    assert name in caplog.text and "hunter2" not in caplog.text
-    with pytest.raises(ImproperlyConfigured, match=name):
-        derive(driver, options, tls_strict=True)
+def test_other_options_are_rejected_unless_there_is_a_url(derive, driver, options, name):
+    with pytest.raises(ImproperlyConfigured, match=name) as raised:
+        derive(driver, options)
+    assert "hunter2" not in str(raised.value)
+    assert derive(driver, options, url="postgres://db/app?sslmode=require") == "sslmode=require"
 
 
 @pytest.mark.parametrize(("user", "login"), [("app", "app@"), (None, "")])

@@ -60,13 +60,14 @@ def test_shards_and_items_take_a_reshard_interval(blocking):
     assert kinds == {sync.Shard, sync.Item}
 
 
-def test_voters_elect_one_leader_without_a_lease(url):
+def test_voters_elect_one_leader_that_also_holds_the_lease(url):
     nodes = [sync.Node(url, group="test", member=name) for name in "abc"]
     handles = [node.leadership("router", voters=["a", "b", "c"]) for node in nodes]
     with nodes[0], nodes[1], nodes[2]:
         leader = next(filter(None, nodes[0].watch_leader("router", voters=["a", "b", "c"])))
         block_until(lambda: [bool(it) for it in handles] == [it == leader.id for it in "abc"])
-        assert nodes[0].leader_of("router") is None
+        block_until(lambda: nodes[0].leader_of("router"))
+        assert nodes[0].leader_of("router").id == leader.id
     assert not any(handles)
 
 
@@ -81,11 +82,6 @@ async def test_leadership_passes_on_and_is_observable(node, peer):
     await node.stop_service("leader")
     assert first.term is None
     await until(lambda: second.is_leader)
-
-
-def test_an_election_that_returns_is_reported(blocking, caplog):
-    blocking.election("leader")(lambda term: None)
-    block_until(lambda: "no longer the leader" in caplog.text)
 
 
 def test_a_multi_lock_holds_each_lock(blocking):

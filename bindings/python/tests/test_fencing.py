@@ -112,6 +112,24 @@ def test_implicit_transactions_work_and_driver_errors_pass_through(shard):
         assert shard.load_in(db) == [1]
 
 
+def test_a_pipeline_with_autocommit_is_fenced_only_in_a_transaction(blocking, shard, supersede):
+    with psycopg.connect(setting("POSTGRES_URL"), autocommit=True) as db:
+        with db.pipeline(), db.transaction():
+            db.execute("select 1")
+            shard.save_in(db, 1)
+            assert shard.load_in(db) == 1
+        with pytest.raises(Invalid, match="requires a transaction"), db.pipeline():
+            db.execute("select 1")
+            shard.save_in(db, 2)
+        assert shard.load() == 1
+        with pytest.raises(LeaseLost, match="superseded"), blocking.lock("a") as held:
+            supersede(held)
+            with db.pipeline(), db.transaction():
+                db.execute("select 1")
+                held.fence(db)
+                pytest.fail("the fence accepted a stale token")
+
+
 def test_a_checkpoint_that_is_not_json_is_an_error(shard, postgres, unique):
     postgres.execute(f"select {unique}.save_in(%s, %s, '0/16B3')", [shard.key, shard.token])
     with pytest.raises(BadCheckpoint) as raised:

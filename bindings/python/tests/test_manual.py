@@ -1,4 +1,7 @@
-"""The Python programs that the manual marks for CI. `CONTRIBUTING.md` describes the marks."""
+"""The Python programs that the current and released manuals mark for CI.
+
+`CONTRIBUTING.md` describes the marks.
+"""
 
 import os
 import re
@@ -10,7 +13,8 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from support import ROOT, Process, block_until, setting
+from compatibility.programs import PROJECTS
+from support import Process, block_until, setting
 
 TABLES = """
     create table tenants as select 'acme' as id, '@every 1s' as cron;
@@ -27,8 +31,17 @@ class Program(NamedTuple):
 
 
 def programs() -> list[Program]:
+    """Return the current programs, and the released ones that differ from them."""
+    distinct: dict[object, Program] = {}
+    for version, project in PROJECTS.items():
+        for program in marked_programs(project / "../../docs"):
+            distinct.setdefault(program[1:], program._replace(name=f"{version}-{program.name}"))
+    return list(distinct.values())
+
+
+def marked_programs(manual: Path) -> list[Program]:
     found = []
-    for page in sorted((ROOT / "../../docs").glob("*.md")):
+    for page in sorted(manual.glob("*.md")):
         for number, marked in enumerate(page.read_text().split("<!-- CI: ")[1:]):
             mark, rest = marked.split("\n## ")[0].split(" -->", 1)
             if code := re.search(r"```python\n(.*?)```", rest, re.S):

@@ -7,8 +7,8 @@ from importlib import metadata, resources
 import asyncpg
 
 import coordinator_fleet
+from compatibility.baseline import readme_programs
 from compatibility.programs import readme_versions
-from compatibility.recordings import readme_programs
 from support import on, setting
 
 

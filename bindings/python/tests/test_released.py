@@ -1,4 +1,4 @@
-"""The package is compatible with every recorded release, and the check detects planted breaks."""
+"""The package is compatible with the baseline, and the check detects planted breaks."""
 
 import os
 import re
@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 import coordinator_fleet
-from compatibility.recordings import recordings
+from compatibility.baseline import API, BASELINE, has_programs
+from compatibility.programs import NO_PROGRAMS
 from support import ROOT
 
 # Each break: a pattern in the package's source, its replacement, and the expected report.
@@ -38,29 +39,15 @@ BREAKS = {
     "blocking method made async": (r"def progress\(", "async def progress(", "progress: is now"),
     "removed base class": (r"(class Timeout\(\w+), TimeoutError", r"\1", "Timeout: .*TimeoutError"),
     "attribute that is only declared": (r"self\.text = text", "self.text: str", r"\.text: was rem"),
-}
-# These only affect what 0.1.3 added.
-BREAKS_SINCE_0_1_3 = {
     "removed helper": (r"def lose_lease\(", "def _lose_lease(", r"Sandbox\.lose_lease: was remov"),
-    "renamed option": (r"\bkeep_runs\b", "max_runs", r"Node\.schedule: .*keep_runs"),
-    "renamed field": (r"\bnext_run:", "upcoming:", r"ScheduleReport\.next_run: was removed"),
-}
-# These only affect what 0.1.4 added.
-BREAKS_SINCE_0_1_4 = {
-    "removed method": (r"def remove_schedule\(self", "def _remove(self", r"remove_schedule: was r"),
-    "renamed parameter": (r"\brows\b", "source", r"Node\.schedules: .*rows"),
-}
-# These only affect what 0.1.5 added.
-BREAKS_SINCE_0_1_5 = {
-    "removed method": (r"def wait_for_rows\(", "def _wait(", r"Shard\.wait_for_rows: was removed"),
-    "renamed option": (r"\bkeep_removed\b", "keep_for", r"Node\.schedules: .*keep_removed"),
-}
-# These only affect what 0.1.6 added.
-BREAKS_SINCE_0_1_6 = {
-    "removed method": (r"def consume\(", "def _consume(", r"Shard\.consume: was removed"),
 }
 # Only the call forms depend on this.
 INVARIANT_LOCK = (r", covariant=True", "")
+
+LISTED = f"{API}: coordinator_fleet.Node.announce: was removed"
+STALE = f"{API}: coordinator_fleet.Node.lock: was removed"
+
+needs_programs = pytest.mark.skipif(not has_programs(), reason=NO_PROGRAMS)
 
 COMPATIBLE_CHANGES = [
     (r"( +)def announce\(", r"\1def added(self) -> None: ...\n\n\g<0>"),
@@ -89,19 +76,21 @@ def tool(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def next_release(tool, tmp_path_factory):
-    """A new recording of the installed package."""
-    releases = tmp_path_factory.mktemp("released")
-    result = tool("record", "next", "--releases", releases)
+def new_baseline(tool, tmp_path_factory):
+    """A baseline of the installed package, so that deliberate breaks don't affect planted ones."""
+    baseline = tmp_path_factory.mktemp("released") / "baseline"
+    shutil.copytree(BASELINE, baseline)
+    (baseline / "breaks.txt").write_text("")
+    result = tool("record", baseline)
     assert result.returncode == 0, result.stdout
-    return releases / "next/python"
+    return baseline
 
 
 @pytest.fixture(scope="module")
-def check_edited(tool, next_release, tmp_path_factory):
-    """Check an edited copy of the package against the past releases and the next one."""
+def check_edited(tool, new_baseline, tmp_path_factory):
+    """Check an edited copy of the package, with some text in `breaks.txt`."""
 
-    def check(edits):
+    def check(edits, breaks=""):
         copy = tmp_path_factory.mktemp("edited") / "coordinator_fleet"
         ignore = shutil.ignore_patterns("__pycache__")
         installed = Path(coordinator_fleet.__file__).parent
@@ -114,7 +103,8 @@ def check_edited(tool, next_release, tmp_path_factory):
         for path, text in edited.items():
             path.unlink()
             path.write_text(text)
-        return tool("check", *recordings(), next_release, package_path=copy.parent)
+        (new_baseline / "breaks.txt").write_text(breaks)
+        return tool("check", new_baseline, package_path=copy.parent)
 
     return check
 
@@ -122,61 +112,34 @@ def check_edited(tool, next_release, tmp_path_factory):
 @pytest.fixture(scope="module")
 def report(check_edited):
     """The report on a package with all the breaks. Checking them one at a time would be slow."""
-    tables = [
-        BREAKS,
-        BREAKS_SINCE_0_1_3,
-        BREAKS_SINCE_0_1_4,
-        BREAKS_SINCE_0_1_5,
-        BREAKS_SINCE_0_1_6,
-    ]
-    breaks = [edit for table in tables for edit in table.values()]
-    result = check_edited([*(edit[:2] for edit in breaks), INVARIANT_LOCK])
+    edits = [*(edit[:2] for edit in BREAKS.values()), INVARIANT_LOCK]
+    result = check_edited(edits, f"{LISTED}\n{STALE}\n")
     assert result.returncode == 1
     return result.stdout
 
 
-def test_the_api_is_compatible_with_every_release(tool):
+def test_the_api_is_compatible_with_the_baseline(tool):
     result = tool("check")
     if result.returncode != 0:
-        pytest.fail(f"the package breaks a released API:\n{result.stdout}", pytrace=False)
+        pytest.fail(f"the package breaks the released API:\n{result.stdout}", pytrace=False)
 
 
-@pytest.mark.parametrize(
-    "program",
-    [program for recording in recordings() for program in recording.glob("call_forms.py")],
-    ids=lambda program: program.parents[1].name,
-)
-def test_the_released_call_forms_run(python, program):
-    process = python(program)
-    assert process.wait() == 0
+@needs_programs
+def test_the_released_call_forms_run(python):
+    assert python(BASELINE / "python/call_forms.py").wait() == 0
 
 
 @pytest.mark.parametrize("name", BREAKS)
-def test_a_planted_break_is_reported(report, next_release, name):
-    for recording in [*recordings(), next_release]:
-        expected = rf"^{recording.parent.name}: coordinator_fleet\.\S*{BREAKS[name][2]}"
-        assert re.search(expected, report, re.M), report
+def test_a_planted_break_is_reported(report, name):
+    assert re.search(rf"^{API}: coordinator_fleet\.\S*{BREAKS[name][2]}", report, re.M), report
 
 
-@pytest.mark.parametrize(
-    ("previous", "release", "expected"),
-    [
-        pytest.param(previous, release, expected, id=f"{release}: {name}")
-        for previous, release, breaks in [
-            ("39d64bfd", "0ddda720", BREAKS_SINCE_0_1_3),
-            ("0ddda720", "ce084ac7", BREAKS_SINCE_0_1_4),
-            ("ce084ac7", "cd0929e0", BREAKS_SINCE_0_1_5),
-            ("cd0929e0", "c8108338", BREAKS_SINCE_0_1_6),
-        ]
-        for name, (_, _, expected) in breaks.items()
-    ],
-)
-def test_a_planted_break_of_a_newer_item_is_reported(report, previous, release, expected):
-    releases = re.findall(rf"^(\w+): coordinator_fleet\.\S*{expected}", report, re.M)
-    assert release in releases, report
-    assert previous not in releases, report
+def test_a_listed_break_is_accepted_unless_it_is_stale(report):
+    assert LISTED not in report
+    assert f"stale entries from tests/released/breaks.txt:\n{STALE}\n" in report
 
 
+@needs_programs
 def test_a_planted_break_of_a_call_form_is_reported(report):
     assert re.search(r"call_forms\.py:\d+: .*list\[Lock\[Permit\]\]", report), report
 
@@ -184,11 +147,3 @@ def test_a_planted_break_of_a_call_form_is_reported(report):
 def test_additions_and_refactoring_are_accepted(check_edited):
     result = check_edited(COMPATIBLE_CHANGES)
     assert (result.stdout, result.returncode) == ("", 0)
-
-
-def test_a_recording_is_never_overwritten(tool, tmp_path):
-    (tmp_path / "old/python").mkdir(parents=True)
-    result = tool("record", "old", "--releases", tmp_path)
-    assert result.returncode == 1
-    assert "already exists" in result.stdout
-    assert not list((tmp_path / "old/python").iterdir())

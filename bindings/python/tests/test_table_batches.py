@@ -3,7 +3,15 @@
 import asyncio
 import logging.handlers
 import re
-from contextlib import closing, suppress
+from contextlib import (
+    AsyncExitStack,
+    ExitStack,
+    asynccontextmanager,
+    closing,
+    nullcontext,
+    suppress,
+)
+from functools import partial
 from queue import Queue
 
 import asyncpg
@@ -12,12 +20,13 @@ import psycopg2
 import psycopg2.extras
 import pytest
 import sqlalchemy
-from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from psycopg_pool import AsyncConnectionPool
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from sqlalchemy.orm import Session
 
 from coordinator_fleet import Invalid, sync
 from coordinator_fleet.sync._turns import Turns
-from support import DEADLINE, block_until, on, setting
+from support import DEADLINE, block_until, on, setting, soon, until
 
 pytestmark = on("postgres")
 
@@ -126,6 +135,24 @@ def test_a_handler_that_commits_or_fails_applies_nothing(blocking, postgres, eve
     assert run(blocking, work) == [1, 2, 3]
 
 
+def test_a_pipeline_with_autocommit_needs_only_a_transaction(blocking, postgres, events):
+    table = events()
+
+    def work(shard):
+        batch = next(batches := shard.batches(table))
+        with psycopg.connect(setting("POSTGRES_URL"), autocommit=True) as db:
+            with pytest.raises(Invalid, match="transaction"), db.pipeline(), batch.claim_in(db):
+                pytest.fail("the batch was claimed outside a transaction")
+            with db.pipeline(), db.transaction(), batch.claim_in(db) as ids:
+                for id in ids:
+                    db.execute(f"delete from {table} where id = %s", [id])
+        batches.close()
+        return shard.load()
+
+    assert run(blocking, work) == 3
+    assert postgres.execute(f"select count(*) from {table}").fetchone() == (0,)
+
+
 def test_mistakes_are_explained(blocking, events):
     table = events()
 
@@ -197,6 +224,157 @@ async def test_a_failed_handlers_other_branches_do_not_outlive_its_rollback(node
 
     await run_async(node, work)
     assert postgres.execute(f"select count(*) from {table}").fetchone() == (3,)
+
+
+@asynccontextmanager
+async def transactions(driver):
+    """Provide a function that begins a transaction, and yields its connection."""
+    url = setting("POSTGRES_URL")
+    async with AsyncExitStack() as stack:
+        enter = stack.enter_async_context
+        if driver == "SQLAlchemy":
+            engine = create_async_engine(sqlalchemy_url("asyncpg"))
+            stack.push_async_callback(engine.dispose)
+            yield async_sessionmaker(engine).begin
+            return
+        if driver == "asyncpg pool":
+            borrow = (await enter(asyncpg.create_pool(url, min_size=1, max_size=1))).acquire
+        elif driver == "psycopg pool":
+            options = {"close_returns": True, "kwargs": {"autocommit": True}}
+            pool = AsyncConnectionPool(url, min_size=1, open=False, **options)
+            borrow = (await enter(pool)).connection
+        else:
+            connect = partial(psycopg.AsyncConnection.connect, autocommit=True)
+            db = await (asyncpg.connect if driver == "asyncpg" else connect)(url)
+            stack.push_async_callback(db.close)
+            borrow = partial(nullcontext, db)
+
+        @asynccontextmanager
+        async def begin():
+            async with borrow() as db, db.transaction():
+                yield db
+
+        yield begin
+
+
+@pytest.mark.parametrize(
+    "driver", ["psycopg", "psycopg pool", "asyncpg", "asyncpg pool", "SQLAlchemy"]
+)
+async def test_a_failed_handlers_late_task_applies_nothing(node, postgres, events, driver, caplog):
+    table, branches = events(), []
+    has_restarted, has_committed = asyncio.Event(), asyncio.Event()
+    postgres.execute(f"alter table {table} add applied integer not null default 0")
+    apply = f"update {table} set applied = applied + 1"
+    apply = sqlalchemy.text(apply) if driver == "SQLAlchemy" else apply
+
+    async def late(db):
+        await has_restarted.wait()
+        try:
+            await db.execute(apply)
+        finally:
+            if driver == "SQLAlchemy":
+                await db.close()
+
+    async def fail():
+        raise KeyError("a bug")
+
+    async with transactions(driver) as first, transactions(driver) as second:
+
+        @node.shards("balances", count=1, restart_at_most=0.1)
+        async def consume(shard):
+            if branches:
+                has_restarted.set()
+                await asyncio.gather(*branches, return_exceptions=True)
+            begin = second if branches and "pool" not in driver else first
+            async for batch in shard.batches(table):
+                async with begin() as db, batch.claim_in(db):
+                    if not branches:
+                        branches.append(asyncio.create_task(late(db)))
+                        await asyncio.gather(*branches, fail())
+                    await db.execute(apply)
+                has_committed.set()
+                await shard.wait_for_drain()
+
+        await soon(has_committed.wait())
+    assert postgres.execute(f"select distinct applied from {table}").fetchall() == [(1,)]
+    assert "KeyError: 'a bug'" in caplog.text
+    assert "InterfaceError" not in caplog.text
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
+async def test_a_failed_handlers_busy_connection_is_closed(node, postgres, events, driver):
+    table = events()
+    waiting = "select from pg_locks where pid = %s and not granted"
+
+    async def work(shard):
+        batch = await anext(batches := shard.batches(table))
+        connections = asyncio.Queue()
+
+        async def write():
+            db = await connections.get()
+            await db.execute(f"select pg_advisory_xact_lock({postgres.info.backend_pid})")
+            await db.execute(f"delete from {table}")
+
+        # A busy asyncpg connection can't roll back, whoever started the task.
+        branch = asyncio.create_task(write()) if driver == "asyncpg" else None
+        postgres.execute("select pg_advisory_lock(pg_backend_pid())")
+        async with transactions(driver) as begin:
+            with pytest.raises((KeyError, asyncpg.InterfaceError)), ExitStack() as stack:
+                stack.callback(postgres.execute, "select pg_advisory_unlock_all()")
+                async with begin() as db, batch.claim_in(db):
+                    branch = branch or asyncio.create_task(write())
+                    connections.put_nowait(db)
+                    pid = db.get_server_pid() if driver == "asyncpg" else db.info.backend_pid
+                    await until(lambda: postgres.execute(waiting, [pid]).rowcount)
+                    raise KeyError
+            await asyncio.gather(branch, return_exceptions=True)
+            assert db.is_closed() if driver == "asyncpg" else db.closed
+        await batches.aclose()
+
+    await run_async(node, work)
+    assert postgres.execute(f"select count(*) from {table}").fetchone() == (3,)
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
+@pytest.mark.parametrize("failure", ["error", "timeout", "cancellation"])
+async def test_a_handler_that_leaves_no_task_keeps_its_connection(
+    node, postgres, events, driver, failure
+):
+    table = events()
+    sleeping = "select from pg_stat_activity where pid = %s and wait_event = 'PgSleep'"
+
+    async def work(shard):
+        batch = await anext(batches := shard.batches(table))
+        pids, done = asyncio.Queue(), asyncio.Event()
+
+        async def handle():
+            async with begin() as db, batch.claim_in(db):
+                await asyncio.gather(db.execute("select 1"))
+                pids.put_nowait(db.get_server_pid() if driver == "asyncpg" else db.info.backend_pid)
+                await pids.join()
+                if failure == "error":
+                    raise KeyError
+                if failure == "timeout":
+                    await asyncio.wait_for(db.execute("select pg_sleep(1)"), 0.05)
+                await db.execute("select pg_sleep(60)")
+
+        async with transactions(driver) as begin:
+            handling = asyncio.create_task(handle())
+            pid = await pids.get()
+            unrelated = asyncio.create_task(done.wait())
+            pids.task_done()
+            if failure == "cancellation":
+                await until(lambda: postgres.execute(sleeping, [pid]).rowcount)
+                handling.cancel()
+            with pytest.raises((KeyError, asyncio.TimeoutError, asyncio.CancelledError)):
+                await handling
+            async with begin() as db, batch.claim_in(db) as ids:
+                done.set()
+        await unrelated
+        await batches.aclose()
+        return ids
+
+    assert await run_async(node, work) == [1, 2, 3]
 
 
 async def test_a_commit_after_a_failed_asyncio_handler_is_an_error(node, events):

@@ -1,8 +1,5 @@
 """Subscribing to a list of topics or channels."""
 
-import pickle
-from typing import get_type_hints
-
 import pytest
 
 from coordinator_fleet import Gap, Invalid, Message
@@ -62,21 +59,17 @@ def test_a_bad_list_is_rejected(blocking, topics, options, message):
         blocking.subscribe(topics, **options)
 
 
-def test_a_message_is_still_a_tuple_of_three(blocking):
-    with blocking.subscribe("a") as messages:
+def test_messages_from_different_topics_differ(blocking):
+    with blocking.subscribe(["a", "b"]) as messages:
         blocking.publish("a", "text")
-        message = messages.get(DEADLINE)
-    assert message == Message(b"text", blocking.id, None) == (b"text", blocking.id, None)
-    assert pickle.loads(pickle.dumps(message)).topic == "a"
+        blocking.publish("b", "text")
+        received = {messages.get(DEADLINE), messages.get(DEADLINE)}
+    assert received == {Message(b"text", blocking.id, None, topic) for topic in "ab"}
+    assert len(received) == 2
 
 
 @pytest.mark.parametrize("incoming", [Message(b"", "a", None), Gap("slow", "a", 1)])
-def test_replace_keeps_the_topic(incoming):
-    incoming.topic = "orders"
-    changed = incoming._replace(origin="b")
-    assert (type(changed), changed.origin, changed.topic) == (type(incoming), "b", "orders")
-
-
-@pytest.mark.parametrize("kind", [Message, Gap])
-def test_the_annotations_match_the_tuple_fields(kind):
-    assert tuple(kind.__annotations__) == tuple(get_type_hints(kind)) == kind._fields
+def test_the_topic_is_an_optional_last_field(incoming):
+    changed = incoming._replace(topic="orders")
+    assert changed != incoming
+    assert (incoming.topic, changed[3]) == ("", "orders")

@@ -1,5 +1,6 @@
 //! One lease, as the host sees it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -95,6 +96,8 @@ pub(crate) struct HeldLease {
     pub(crate) finished: CancellationToken,
     pub(super) acquired: Instant,
     pub(crate) batches: CurrentLoop,
+    /// Whether the work has looked for a drain, or has been told of a loss.
+    is_watched: AtomicBool,
 }
 
 impl HeldLease {
@@ -113,6 +116,7 @@ impl HeldLease {
             finished,
             acquired: Instant::now(),
             batches: CurrentLoop::default(),
+            is_watched: AtomicBool::new(false),
         }
     }
 
@@ -124,10 +128,15 @@ impl HeldLease {
 
     /// Checks the lease against the clock.
     pub(crate) fn lease(&self) -> Result<&Lease, Error> {
-        match self.error.get() {
+        let lease = match self.error.get() {
             Some(error) => Err(error.clone()),
             None => self.view.lease().map_err(|lost| self.lose(lost)),
-        }
+        };
+        lease.inspect_err(|_| self.mark_watched())
+    }
+
+    pub(crate) fn mark_watched(&self) {
+        self.is_watched.store(true, Ordering::Relaxed);
     }
 
     /// Returns the names that the user gave to the locks or the service.
@@ -219,6 +228,7 @@ impl HeldLease {
         &self,
         future: F,
     ) -> Result<Option<F::Output>, Error> {
+        self.mark_watched();
         let wait = async {
             tokio::select! {
                 biased;
@@ -230,6 +240,7 @@ impl HeldLease {
     }
 
     pub(crate) async fn draining(&self) -> Result<(), Error> {
+        self.mark_watched();
         let draining = async {
             tokio::select! {
                 () = self.service_stopping() => {}
@@ -242,6 +253,20 @@ impl HeldLease {
     pub(crate) fn is_draining(&self) -> bool {
         self.service_stopping().now_or_never().is_some()
             || self.view.draining().now_or_never().is_some()
+    }
+
+    /// Records that the callback has returned. Returns whether the lease is a term that outlives it.
+    pub(crate) fn detach(&self) -> bool {
+        // Asking about a drain would mark a scheduled run as interrupted.
+        if !matches!(self.guard().as_deref(), Ok(Guard::Term(_))) {
+            return false;
+        }
+        let is_draining = self.ended.is_cancelled() || self.is_draining();
+        // A callback that never looked can't have returned because of the drain or the loss.
+        if !is_draining || !self.is_watched.load(Ordering::Relaxed) {
+            self.terms.detached.cancel();
+        }
+        !is_draining
     }
 
     /// The node doesn't know of this signal, so it must be told that a run has seen it.

@@ -82,30 +82,16 @@ impl Worker {
         let outcome = if result.is_ok() { "ok" } else { "error" };
         metrics::record_work(&self.service.label, outcome, started.elapsed());
         if result.is_ok()
-            && let Some(guard) = &guard
-            && !matches!(**guard, Guard::Run(_))
+            && matches!(guard.as_deref(), Some(Guard::Shard(_) | Guard::Dense(_) | Guard::Item(_)))
             && !held.is_draining()
+            && !self.has_warned.swap(true, Ordering::Relaxed)
         {
-            self.warn_of_return(guard, held.name());
+            warn!(
+                "work on `{}` returned and won't run again until it is reassigned; loop on `every` \
+                 to keep it running",
+                held.name()
+            );
         }
         Ok(result?)
-    }
-
-    /// Warns once per service about work that returned without being asked to.
-    fn warn_of_return(&self, guard: &Guard, name: &str) {
-        if self.has_warned.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        if matches!(guard, Guard::Term(_)) {
-            warn!(
-                "work on `{name}` returned, so this member is no longer the leader and has left \
-                 the election; to keep leading, loop on `every`, or use `leadership` instead"
-            );
-        } else {
-            warn!(
-                "work on `{name}` returned and won't run again until it is reassigned; loop on \
-                 `every` to keep it running"
-            );
-        }
     }
 }

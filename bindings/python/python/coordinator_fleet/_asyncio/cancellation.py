@@ -19,6 +19,10 @@ class CancelScope:
         self._requests = 0
         self._timer: asyncio.TimerHandle | None = None
 
+    @property
+    def is_canceled(self) -> bool:
+        return self._timer is not None
+
     def cancel(self) -> None:
         """Cancel the task repeatedly until it leaves the scope.
 

@@ -11,7 +11,7 @@ from contextlib import AsyncExitStack, nullcontext, suppress
 from functools import partial
 from typing import Any, TypeVar, cast
 
-from .._core.errors import Invalid
+from .._core.errors import Closed, Invalid
 from .._core.functions import check_work_has_run
 from .._core.lease import BaseLease
 from .._core.operation import Operation
@@ -20,6 +20,7 @@ from .._core.session import Callback, Service, Session
 from .._core.threads import closing_connections, spawn
 from .._native import Bridge
 from .cancellation import CancelScope
+from .failed_handlers import with_original_error
 from .reader import Reader
 
 T = TypeVar("T")
@@ -126,7 +127,7 @@ class LoopSession(Session):
                 await stack.enter_async_context(hook)
             else:
                 stack.enter_context(hook)
-            result = await service.work(lease)
+            result = await with_original_error(service.work(lease))
             check_work_has_run(service.work, result, is_async=True)
             return result
 
@@ -175,10 +176,17 @@ class LoopSession(Session):
             self.finish(lease, self._postponed.pop(lease))
 
     def _spawn_work(self, service: Service, lease: LoopLease) -> None:
-        task = self._spawn(self.call_work(service, lease), lease.key)
+        task = self._spawn(self._work(service, lease), lease.key)
         lease._owner, lease._scope = task, CancelScope(task)
         # Unlike a `finally` clause, this also runs if the task is canceled before it starts.
         task.add_done_callback(partial(self._on_work_done, lease))
+
+    async def _work(self, service: Service, lease: LoopLease) -> None:
+        await self.call_work(service, lease)
+        has_seen_loss = lease._scope is not None and lease._scope.is_canceled
+        if not has_seen_loss and self.keeps_leading(lease):
+            with suppress(Closed):
+                await self.run(lease._request("draining"))
 
     def _on_work_done(self, lease: LoopLease, task: asyncio.Task[None]) -> None:
         if task.cancelled():

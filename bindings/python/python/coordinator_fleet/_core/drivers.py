@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import socket
 import sys
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from typing import Any, NamedTuple
 
 from .protocol import Fields
+
+# How long to wait for a task to notice that its socket was shut down, in seconds.
+_LOCK_TIMEOUT = 1
 
 _DB_API = [
     ("psycopg2.extensions", "connection"),
@@ -85,6 +89,28 @@ def is_idle_async(connection: Any) -> bool:
     return False
 
 
+def is_busy_error(error: Exception) -> bool:
+    """Whether asyncpg refused a statement because it's running another. It has no queue."""
+    return _is(error, "asyncpg", "InterfaceError") and "in progress" in str(error)
+
+
+async def close_async(connection: Any) -> None:
+    """Close an asyncpg or psycopg connection, even if it's busy. Ignore other kinds."""
+    if _is(connection, "asyncpg", "Connection"):
+        with suppress(sys.modules["asyncpg"].InterfaceError):  # its pool has already discarded it
+            connection.terminate()
+    elif _is(connection, "psycopg", "AsyncConnection") and not connection.closed:
+        import asyncio
+
+        # Another task may be polling the descriptor, so keep that open until the task has failed.
+        with suppress(OSError), socket.socket(fileno=socket.dup(connection.fileno())) as duplicate:
+            duplicate.shutdown(socket.SHUT_RDWR)
+        with suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(connection.lock.acquire(), _LOCK_TIMEOUT)
+            connection.lock.release()
+        connection.pgconn.finish()  # `close` may only return the connection to its pool
+
+
 def describe_error(error: BaseException) -> Fields:
     """Find the server's error code and detail, which frameworks wrap in their own exceptions."""
     code = detail = None
@@ -115,10 +141,14 @@ def _db_api(open_cursor: Callable[[], Any], statement: Fields) -> Any:
         return cursor.fetchall() if statement["is_query"] else ()
 
 
-def _psycopg_status(connection: Any) -> bool:
-    # Without autocommit, the statement itself begins a transaction.
+def _psycopg_status(connection: Any) -> bool | None:
+    if not connection.autocommit:
+        return True  # the statement itself begins a transaction
     status = connection.info.transaction_status.name
-    return not connection.autocommit or status not in ("IDLE", "ACTIVE")
+    # The status is unknown during a statement, and only current at a pipeline's sync points.
+    if status == "ACTIVE" or connection.pgconn.pipeline_status:
+        return None
+    return bool(status != "IDLE")
 
 
 def _psycopg_cursor(connection: Any, cursor_type: str) -> Any:

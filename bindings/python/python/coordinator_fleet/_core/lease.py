@@ -31,6 +31,8 @@ class BaseLease(Generic[SessionT]):
         self._handle: int = fields["handle"]
         # The task or thread that runs the work.
         self._owner: object = None
+        # Completes on a loss, to wake a thread that is reading a stream.
+        self._lost = Operation()
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.key!r}>"

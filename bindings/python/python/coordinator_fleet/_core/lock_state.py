@@ -131,10 +131,10 @@ class BaseLock(Deferred, Generic[SessionT, LeaseT]):
         check_kind(function, is_async=self._node._is_async)
         for service in self._node._services.copy().values():
             if service.work is function:
-                import logging
+                from .logs import logger
 
                 # This isn't an error, because the lock may only be meant for direct calls.
-                logging.getLogger("coordinator_fleet").warning(
+                logger.warning(
                     "`%s` runs without the lock that was added after its declaration; if it needs "
                     "the lock, put `@node.%s(...)` below the decorator that declares the service",
                     service.name,

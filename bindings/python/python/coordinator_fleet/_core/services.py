@@ -49,7 +49,9 @@ class ServiceMethods(
         """Run the decorated function with a `Lease` each time this node becomes the leader.
 
         The node campaigns again after a loss, a handoff or an exception. If the function returns
-        without being asked to drain, the node leaves the election.
+        without being asked to drain, the node remains the leader. It can't stop a thread or task
+        that the function left running, so after a loss or handoff of that term, it logs an error,
+        is no longer ready, and doesn't campaign again. To leave the election, call `stop_service`.
 
         Args:
             name: The election's name within the group.

@@ -87,9 +87,9 @@ class Session(ABC):
     """
 
     def __init__(self, options: Fields, credentials: Callback | None) -> None:
-        import logging  # Slow to import, and not needed before this point.
+        from .logs import logger  # `logging` is slow to import, and not needed before this point.
 
-        self._logger = logging.getLogger("coordinator_fleet")
+        self._logger = logger
         self.leases: dict[int, HeldLease] = {}
         self.failures: dict[str, str] = {}
         self.interrupted, self.closed = Operation(), Operation()
@@ -107,7 +107,7 @@ class Session(ABC):
             self.bridge: Bridge | StoppedBridge = Bridge()
         except BridgeError as error:
             raise translate(error) from None
-        debug, info = map(self._logger.isEnabledFor, (logging.DEBUG, logging.INFO))
+        debug, info = (logger.isEnabledFor(_LOG_LEVELS[level]) for level in ("debug", "info"))
         self.connected = self.start(encode("connect", **options, debug=debug, quiet=not info))
         self.connected.add_callback(self._on_connected)
         _running.add(self)
@@ -179,6 +179,10 @@ class Session(ABC):
         """Record that no code is running under a lease anymore."""
         if self.leases.pop(handle, None):
             self._stop_if_idle()
+
+    def keeps_leading(self, lease: HeldLease) -> bool:
+        """Report that a service's function has returned, and return whether its term goes on."""
+        return not self.is_inherited and bool(self.call("returned", lease=lease._handle))
 
     def finish(self, lease: HeldLease, error: BaseException | None = None) -> None:
         """Report that the work has stopped, and release its lease in the background."""

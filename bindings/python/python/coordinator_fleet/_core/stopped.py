@@ -20,6 +20,7 @@ class StoppedBridge:
 
     def __init__(self, bridge: Bridge) -> None:
         self._answers = {"cancel": "null", "finish": "null", "reply": "null", "trust_left": "0"}
+        self._answers["returned"] = "false"
         for name in ("health", "metrics"):
             with suppress(BridgeError):
                 self._answers[name] = bridge.call(encode(name))

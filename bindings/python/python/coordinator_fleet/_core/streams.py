@@ -117,10 +117,6 @@ def _leader(term: Fields | None, _: bytes) -> Leader | None:
 
 
 def _incoming(item: Fields, payload: bytes) -> Message | Gap:
-    incoming: Message | Gap
     if item["type"] == "gap":
-        incoming = Gap(item["cause"], item["origin"], item["missing"])
-    else:
-        incoming = Message(payload, item["origin"], item["cursor"])
-    incoming.topic = item["topic"]
-    return incoming
+        return Gap(item["cause"], item["origin"], item["missing"], item["topic"])
+    return Message(payload, item["origin"], item["cursor"], item["topic"])

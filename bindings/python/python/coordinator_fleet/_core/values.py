@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -24,36 +24,12 @@ class Leader(NamedTuple):
     token: int
 
 
-_Class = TypeVar("_Class", bound=type[Any])
+class Message(NamedTuple):
+    """A message on `topic` from the member `origin`. Only a durable bus sets `cursor`."""
 
-
-def _with_topic(cls: _Class) -> _Class:
-    """Adapt a subclass of a named tuple to its extra `topic` attribute."""
-    fields: Any = cls.__base__
-
-    def replace(self: "Message | Gap", /, **changes: object) -> object:
-        topic = changes.pop("topic", self.topic)
-        copy = fields._replace(self, **changes)
-        copy.topic = topic
-        return copy
-
-    cls._replace = cls.__replace__ = replace
-    # Serialization libraries read a named tuple's fields from its annotations.
-    cls.__annotations__ = fields.__annotations__
-    return cls
-
-
-# `topic` isn't one of a message's or gap's tuple fields, so that programs can still unpack three.
-class _MessageFields(NamedTuple):
     payload: bytes
     origin: str
     cursor: str | None
-
-
-@_with_topic
-class Message(_MessageFields):
-    """A message on `topic` from the member `origin`. Only a durable bus sets `cursor`."""
-
     topic: str = ""
 
     @property
@@ -66,19 +42,15 @@ class Message(_MessageFields):
         return json.loads(self.payload)
 
 
-class _GapFields(NamedTuple):
-    cause: str
-    origin: str | None
-    missing: int | None
-
-
-@_with_topic
-class Gap(_GapFields):
+class Gap(NamedTuple):
     """Messages on `topic` may have been lost, so reload any state that depends on them.
 
     `origin` is their publisher and `missing` is their number, if known.
     """
 
+    cause: str
+    origin: str | None
+    missing: int | None
     topic: str = ""
 
 

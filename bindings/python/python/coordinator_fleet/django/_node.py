@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import sys
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -36,16 +35,16 @@ def from_settings() -> Node:
     if "group" not in options:
         raise ImproperlyConfigured('set COORDINATOR = {"group": "NAME"} to name your fleet')
     alias = options.pop("database", "default")
-    url, is_strict = options.pop("url", None), bool(options.pop("tls_strict", False))
-    if url and is_strict:
-        raise ImproperlyConfigured("COORDINATOR has a `url`, so put `tls_strict=true` in that URL")
+    url = options.pop("url", None)
+    # This has no effect, like the URL parameter.
+    options.pop("tls_strict", None)
     try:
-        return _DjangoNode(url or _url_of(alias, is_strict=is_strict), **options)
+        return _DjangoNode(url or _url_of(alias), **options)
     except (Invalid, TypeError) as error:
         raise ImproperlyConfigured(f"the COORDINATOR setting is invalid: {error}") from None
 
 
-def _url_of(alias: str, *, is_strict: bool) -> str:
+def _url_of(alias: str) -> str:
     if alias not in connections:
         raise Invalid(f"database: DATABASES has no entry `{alias}`")
     vendor, database = connections[alias].vendor, connections[alias].settings_dict
@@ -57,23 +56,18 @@ def _url_of(alias: str, *, is_strict: bool) -> str:
         return "memory:django" if is_temporary else f"sqlite:{quote(name)}.coordinator"
     if vendor == "postgresql" and "service" not in options:
         scheme, socket = "postgres", "host"
-        query, ignored = for_postgres(options)
+        query, unsupported = for_postgres(options)
     elif vendor == "mysql" and "read_default_file" not in options:
         scheme, socket = "mysql", "socket"
         driver = connections[alias].Database.__name__
-        query, ignored = for_mysql(options, is_pymysql=driver == "pymysql")
+        query, unsupported = for_mysql(options, is_pymysql=driver == "pymysql")
     else:
         raise Invalid(f"cannot derive a URL from the database `{alias}`; set `url`")
-    if ignored:
-        problem = (
-            f"the node doesn't apply these security options of the database `{alias}`: "
-            f"{', '.join(ignored)}; set `url` in COORDINATOR to choose the node's settings"
+    if unsupported:
+        raise Invalid(
+            f"the node can't apply these security options of the database `{alias}`: "
+            f"{', '.join(unsupported)}; set `url` in COORDINATOR to choose the node's settings"
         )
-        if is_strict:
-            raise Invalid(problem)
-        logging.getLogger("coordinator_fleet").warning(problem)
-    if is_strict:
-        query["tls_strict"] = "true"
     return _server_url(scheme, socket, database, query)
 
 

@@ -37,9 +37,6 @@ def for_mysql(options: dict[str, Any], *, is_pymysql: bool) -> tuple[dict[str, A
     query = {"ssl-mode": mode} if ssl or options.get("ssl_mode") else {}
     if "ca" in ssl and mode.lower().startswith("verify"):
         query["ssl-ca"] = ssl.pop("ca")
-        # Django's connections trust no other CA. With `ssl_mode`, past releases did, so only warn.
-        if "capath" not in ssl and not options.get("ssl_mode"):
-            query["tls_strict"] = "true"
     if "cert" in ssl and "password" not in ssl:
         certificate = ssl.pop("cert")
         query |= {"ssl-cert": certificate, "ssl-key": ssl.pop("key", certificate)}

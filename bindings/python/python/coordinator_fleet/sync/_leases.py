@@ -21,6 +21,7 @@ from .._core.lease import (
 from .._core.protocol import Duration
 from .._core.streams import T, consumer, tie
 from .._core.values import Gap, Message
+from . import _enclosing
 from ._batches import Batch
 from ._stream import Reopening, Stream
 
@@ -85,6 +86,7 @@ class Lease(BaseLease["ThreadSession"]):
         if not self.trust_left:
             self.release()
             self.check()
+        _enclosing.enter(self)
         return self
 
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:

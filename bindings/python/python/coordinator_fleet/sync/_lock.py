@@ -13,6 +13,7 @@ from .._core.functions import check_has_run
 from .._core.lock_state import BaseLock
 from .._core.operation import Operation
 from .._core.with_statement import WatchedMethod, ignores_outcome, take_lookup
+from . import _enclosing
 from ._leases import Lease
 
 if TYPE_CHECKING:
@@ -39,6 +40,8 @@ class Lock(BaseLock["ThreadSession", Lease], Generic[HeldT]):
             if not acquiring.value and ignores_outcome(lookup):
                 self._reject_unchecked_block()
             lease = self._open_block(session, acquiring, current_thread(), calling_generator())
+            if lease:
+                _enclosing.enter(lease)
             return cast(HeldT, lease)
         except BaseException:
             session.cancel(acquiring)

@@ -114,7 +114,7 @@ class Node(
     ) -> Stream[Message | Gap]:
         """Return a stream of a topic's messages, with a `Gap` wherever some may have been lost.
 
-        The stream outlasts any lease. In a leader's work, pass it to `Lease.until_drain`.
+        In a leader's work, pass the stream to `Lease.until_drain`, so that a handoff ends the loop.
 
         Args:
             topic: The topic's name within the group, or a list of names to merge into one stream.

@@ -16,7 +16,7 @@ from .._core.protocol import Duration, Fields, decode, encode, translate
 from .._core.session import Callback, Service, Session, running_sessions
 from .._core.threads import close_idle_connections, closing_connections, spawn
 from .._native import Bridge, BridgeError
-from . import _host
+from . import _enclosing, _host
 
 if TYPE_CHECKING:
     from ._turns import Turns
@@ -69,6 +69,23 @@ class ThreadSession(Session):
             finally:
                 operation.remove_callback(done.release)
         return operation.result()
+
+    def wait_for_any(self, operations: list[Operation], timeout: Duration | None) -> None:
+        """Wait until one of the operations has completed."""
+        first = Operation()
+        try:
+            for operation in operations:
+                operation.add_callback(first.complete)
+            self.wait(first, timeout)
+        finally:
+            for operation in operations:
+                operation.remove_callback(first.complete)
+
+    def pause(self, seconds: float, timeout: Duration | None) -> None:
+        """Sleep for `seconds`, or for `timeout` if that is shorter."""
+        limit = seconds if timeout is None else min(seconds, _check_timeout(timeout))
+        with suppress(Timeout):
+            self.wait(Operation(), limit)
 
     def run(self, request: str, payload: bytes = b"", timeout: Duration | None = None) -> Any:
         """Return a request's result. A timeout or interrupt cancels the request."""
@@ -149,6 +166,7 @@ class ThreadSession(Session):
 
     def _work(self, service: Service, lease: BaseLease[Any]) -> None:
         lease._owner = threading.current_thread()
+        _enclosing.enter(lease)
         try:
             if limit := service.concurrency:
                 from ._turns import Turns
@@ -158,6 +176,9 @@ class ThreadSession(Session):
                 self._active[lease] = turns
             with closing_connections():
                 self.call_work(service, lease)
+            if self.keeps_leading(lease):
+                with suppress(Closed):
+                    self.run(lease._request("draining"))
         except BaseException as error:
             self.fail(lease, error)
         else:
@@ -191,7 +212,8 @@ class ThreadSession(Session):
             self.reject(handle, callback, error)
 
     def _on_lost(self, lease: BaseLease[Any]) -> None:
-        """Threads can't be interrupted. The work finds out the next time it uses the lease."""
+        # Threads can't be interrupted. Other work finds out the next time it uses the lease.
+        lease._lost.complete()
 
     def _on_stopped(self) -> None:
         """Stopping the bridge wakes the listener, which then exits."""

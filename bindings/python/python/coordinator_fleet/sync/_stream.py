@@ -9,15 +9,22 @@ from typing import TYPE_CHECKING, Generic
 from .._core.errors import Closed, LeaseLost
 from .._core.protocol import Duration
 from .._core.streams import BaseStream, Source, T
+from . import _enclosing
 
 if TYPE_CHECKING:
     from ._session import ThreadSession
+
+# Keeps a loop that catches every exception from spinning once its lease is lost.
+_LOSS_DELAY = 1.0
 
 
 class Stream(BaseStream["ThreadSession", T]):
     """An iterator and context manager that ends when it or its node is closed.
 
     Read it from one thread at a time. Any thread may close it.
+
+    In a callback or `with` block that has lost its lease, a read delivers nothing, and raises
+    `LeaseLost` after a second. The stream stays open, and keeps its unread items.
     """
 
     def __init__(self, session: ThreadSession, source: Source[T]) -> None:
@@ -42,14 +49,18 @@ class Stream(BaseStream["ThreadSession", T]):
     def get(self, timeout: Duration | None = None) -> T:
         """Return the next item. Raises `Timeout` if none arrives, or `Closed` at the end."""
         self._session.check_process()
+        held = _enclosing.leases()
         try:
-            while operation := self._fill():
+            while (operation := self._fill()) and not _enclosing.find_loss(held):
                 with self._session.inactive(self._lease) if self._lease else nullcontext():
-                    self._session.wait(operation, timeout)
+                    self._session.wait_for_any([operation, *(it._lost for it in held)], timeout)
             self._check_lease()
         except LeaseLost:
             self.close()
             raise
+        if self._is_open and (loss := _enclosing.find_loss(held)):
+            self._session.pause(_LOSS_DELAY, timeout)
+            raise loss
         try:
             return self._items.popleft()
         except IndexError:

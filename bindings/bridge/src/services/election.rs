@@ -1,0 +1,75 @@
+//! Campaigns in an election, and runs the host's callback for each term.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_node::__private::run_restartable;
+use coordinator_node::{Election, ElectionConfig, Node, RunError};
+use futures_util::FutureExt as _;
+use tokio::time::timeout;
+use tracing::{error, warn};
+
+use super::work::Worker;
+use crate::leases::Guard;
+
+const DETACHED: &str = "the term ended after the callback had returned, so anything that it left \
+                        running may overlap the next leader; this member won't campaign again \
+                        until it restarts";
+const ADVICE: &str = "make the callback wait for the drain and then stop its work, or use \
+                      `leadership` instead";
+
+/// A callback that returns early may have started a thread or a timer, which nothing can stop. The
+/// member therefore keeps that term, and never has another one.
+pub(super) async fn run(
+    node: &Node,
+    config: ElectionConfig,
+    worker: Arc<Worker>,
+) -> Result<(), RunError> {
+    let service = &worker.service;
+    let name = &service.label;
+    let is_wanted = || !service.is_ending() && node.draining().now_or_never().is_none();
+    let detached_term = async {
+        worker.terms.detached.cancelled().await;
+        if is_wanted() {
+            warn!(
+                "work on `{name}` returned; this member remains the leader until the term ends, but \
+                 can't stop anything that the callback left running; {ADVICE}"
+            );
+        }
+        worker.registry.idle(service.id).await;
+    };
+    let cool_down = config.cool_down;
+    let election = node.election(config);
+    tokio::select! {
+        biased;
+        () = detached_term => {}
+        ended = campaign(node, &election, cool_down, &worker) => return ended,
+    }
+
+    if is_wanted() {
+        service.failure.get_or_init(|| DETACHED);
+        error!(name, "{DETACHED}; {ADVICE}");
+    }
+    // Stay registered, so that the health report lists the failure.
+    node.draining().await;
+    Ok(())
+}
+
+async fn campaign(
+    node: &Node,
+    election: &Election,
+    cool_down: Duration,
+    worker: &Arc<Worker>,
+) -> Result<(), RunError> {
+    loop {
+        match run_restartable(election, |term| worker.clone().run(Guard::Term(term))).await {
+            // The node has logged the failure. Giving up would leave the fleet without a leader
+            // once every member had failed once.
+            Err(RunError::Work { .. }) => timeout(cool_down, node.draining()).await.ok(),
+            ended => return ended,
+        };
+        if let Some(finished) = worker.registry.running(&worker.service.label) {
+            finished.run_until_cancelled(node.draining()).await;
+        }
+    }
+}

@@ -1,0 +1,98 @@
+// Stops a failed batch handler's other branches (C8). `Promise.all` leaves them running, so their
+// next writes would follow the caller's rollback, and commit on their own or with the next batch.
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { scheduler } from 'node:timers/promises'
+
+import { hasMethods } from './arguments.js'
+import { InvalidError } from './errors.js'
+import type { PostgresClient, QueryFunction } from './fence.js'
+
+/** How long a failed handler's error waits for its connection, in milliseconds. */
+const INTERRUPT_TIMEOUT = 5000
+
+interface Handler {
+  readonly client: PostgresClient
+  hasFailed: boolean
+}
+
+const handlers = new AsyncLocalStorage<Handler>()
+const guarded = new WeakSet<PostgresClient>()
+
+/**
+ * Calls `work`. If it fails, `client` rejects all further queries from its async context. After a
+ * success it doesn't, because a forgotten `await` would then lose its write.
+ *
+ * @internal
+ */
+export async function runGuarded<T>(
+  client: PostgresClient,
+  work: () => T | PromiseLike<T>,
+): Promise<T> {
+  if (!guarded.has(client)) addGuard(client)
+  const handler = { client, hasFailed: false }
+  try {
+    // A query builder only starts when it's awaited, so await it inside the context.
+    return await handlers.run(handler, async () => await work())
+  } catch (error) {
+    handler.hasFailed = true
+    throw error
+  }
+}
+
+/** The guard is permanent, because a branch can wake at any time. */
+function addGuard(client: PostgresClient): void {
+  guarded.add(client)
+  const query = Reflect.get(client, 'query') as (...args: unknown[]) => unknown
+  function value(this: unknown, ...args: unknown[]): unknown {
+    const handler = handlers.getStore()
+    return handler?.hasFailed && handler.client === client ? refuse(args) : query.apply(this, args)
+  }
+  Reflect.defineProperty(client, 'query', { value, configurable: true, writable: true })
+}
+
+/** Fails a call in any of the forms that `query` accepts. */
+function refuse(args: unknown[]): Promise<never> | undefined {
+  const error = new InvalidError(
+    'cannot run this query, because it comes from a batch handler that has already failed',
+  )
+  const [config] = args
+  if (hasMethods(config, 'submit')) throw error // a cursor or a stream
+  const { callback } = Object(config) as { callback?: unknown }
+  const done = [callback, ...args].findLast(it => typeof it === 'function')
+  if (!done) return Promise.reject(error)
+  process.nextTick(done, error)
+  return undefined
+}
+
+/**
+ * Fails the statements that a failed handler's branches have queued on `client`. This also reaches
+ * the branches that no guard sees, such as those that use a query function's connection.
+ *
+ * @internal
+ */
+export async function interruptBranches(client: PostgresClient | QueryFunction): Promise<void> {
+  let timer: NodeJS.Timeout | undefined
+  const timeout = new Promise<'timeout'>(resolve => {
+    timer = setTimeout(resolve, INTERRUPT_TIMEOUT, 'timeout')
+  })
+  const send = async (text: string) => {
+    try {
+      await (typeof client === 'function' ? client(text) : client.query({ text, rowMode: 'array' }))
+      return 'done'
+    } catch {
+      return 'failed'
+    }
+  }
+  const run = (sql: string) => Promise.race([send(sql), timeout])
+  try {
+    if ((await run('savepoint coordinator_failed')) !== 'done') return
+    if ((await run("select cast('the handler of a batch failed' as integer)")) === 'timeout') return
+    // A driver that pipelines can deliver a branch's result together with that error. Let the
+    // branch send its next statement while the transaction is still aborted.
+    await scheduler.yield()
+    // In an aborted transaction, a commit would roll back without an error.
+    await run('rollback to savepoint coordinator_failed')
+  } finally {
+    clearTimeout(timer)
+  }
+}
