@@ -219,6 +219,7 @@ impl Fleet {
             .envs(env::var_os("COORDINATOR_LOG").map(|filter| ("COORDINATOR_LOG", filter)))
             .envs(["HOME", "TMPDIR"].map(|name| (name, self.folder.path())))
             .env("COORDINATOR_URL", &self.url)
+            .env("COORDINATOR_GROUP", "default")
             .env("COORDINATOR_WAIT_FOR_STORE", "1m")
             .current_dir(self.folder.path());
         command

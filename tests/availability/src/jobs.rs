@@ -100,7 +100,8 @@ impl Fleet {
         let command = job_command(name);
         let (subcommand, arguments) = match runner {
             Runner::Cron => {
-                let crontab = format!("# coordinator: name={name}\n{expression} {command}\n");
+                let crontab =
+                    format!("CRON_TZ=UTC\n# coordinator: name={name}\n{expression} * {command}\n");
                 self.write(name, &crontab)?;
                 ("cron", vec![name])
             }

@@ -40,5 +40,5 @@ pub use postgres::{Postgres, shared};
 pub use process::Program;
 pub use proxy::{Direction, Mode, Proxy};
 pub use redis::Redis;
-pub use schema::{Schema, fresh_schema};
+pub use schema::{Schema, detects_crashes, fresh_database, fresh_schema, with_crash_detection};
 pub use warnings::Warnings;

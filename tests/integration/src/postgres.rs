@@ -5,8 +5,7 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
-use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{Backend, async_trait};
+use coordinator_core::{Backend, MAX_TTL, async_trait};
 use coordinator_harness::{Postgres, Schema, Stop, fresh_schema, shared};
 use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill, migration_sql, role_sql};
 use coordinator_servers::Binaries;
@@ -56,6 +55,29 @@ pub fn with_tables_locked(schema: &str, statements: &str) -> String {
             end loop;
         end $$";
     format!("{LOCK_TABLES}; {statements}").replace("{schema}", schema)
+}
+
+/// Waits until every liveness proof accounts for the sessions that were terminated so far, so that
+/// the next crash is detected (P32).
+pub async fn until_terminations_are_known(server: &Client, schema: &str) {
+    let stale = format!(
+        "select from {schema}.process as p left join {schema}.process_sessions as s using (lock) \
+         where lock is not null and not p.dead and p.server_start = pg_postmaster_start_time() \
+             and s.terminations is distinct from {schema}.terminations()"
+    );
+    let known = async {
+        while server.execute(&stale, &[]).await.expect("query failed") > 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(MAX_WAIT, known).await.expect("a proof should have been refreshed");
+}
+
+/// Rewrites a dump of the schema `coordinator` so that it loads under another name.
+pub fn renamed_dump(dump: &str, name: &str) -> String {
+    dump.replace("CREATE SCHEMA coordinator;", &format!("CREATE SCHEMA {name};"))
+        .replace("\"coordinator\"", &format!("\"{name}\""))
+        .replace("coordinator.", &format!("{name}."))
 }
 
 /// Connects to a schema, and creates it if necessary.

@@ -5,8 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
-use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{Backend, async_trait};
+use coordinator_core::{Backend, MAX_TTL, async_trait};
 use coordinator_harness::redis::{Redis, Space, fresh_space, shared};
 use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
 use coordinator_servers::{Error, RedisConnection};

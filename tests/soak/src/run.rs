@@ -294,6 +294,5 @@ impl<T: FnMut(&str)> Soak<'_, T> {
 
 /// Returns whether a node failed to start because the store was unreachable.
 fn is_unreachable(text: &str) -> bool {
-    // The second message comes from older versions of `test-node`, which `--beside` may run.
-    text.contains("cannot reach the store") || text.contains("could not be joined within")
+    text.contains("cannot reach the store")
 }

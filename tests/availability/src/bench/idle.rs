@@ -81,8 +81,9 @@ impl Idle {
             }
             Self::Cron => {
                 let due = Timestamp::now().checked_add(SignedDuration::from_hours(12))?;
-                let mut crontab = String::new();
+                let mut crontab = String::from("CRON_TZ=UTC\n");
                 for job in 0..JOBS {
+                    writeln!(crontab, "# coordinator: name=job-{job}")?;
                     writeln!(crontab, "{} true {job}", due.strftime("%-M %-H * * *"))?;
                 }
                 fleet.write("crontab", &crontab)?;

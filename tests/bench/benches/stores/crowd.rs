@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use coordinator_harness::{Direction, Proxy};
+use coordinator_node::core::DEFAULT_TTL;
 use coordinator_node::core::MAX_MEMBERS;
-use coordinator_node::core::trust::DEFAULT_TTL;
 use coordinator_node::{Backend, Members, Node};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

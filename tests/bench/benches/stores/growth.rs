@@ -159,7 +159,7 @@ async fn serve(backend: &Backend, turn: usize, shards: u16) -> anyhow::Result<f6
                 Ok(())
             }
         };
-        server.run_shards(config, work).await
+        server.sharding(config).run(work).await
     });
     let served = timeout(TIMEOUT, all.notified()).await;
     served.context("timed out waiting for all shards to start")?;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use coordinator_core::trust::DEFAULT_TTL;
+use coordinator_core::DEFAULT_TTL;
 use coordinator_node::Node;
 use coordinator_servers::MySql;
 use futures_util::future::try_join_all;
@@ -28,8 +28,9 @@ const RELEASE: &str = "UPDATE lease SET expires = NOW(6) WHERE name = ? AND toke
 
 pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("lock/round", |bench| Box::pin(bench.lock())),
-    ("lock/relay", |bench| Box::pin(bench.relay())),
     ("members", |bench| Box::pin(bench.members())),
+    // Last, because it turns the relay on for the whole process.
+    ("lock/relay", |bench| Box::pin(bench.relay())),
 ];
 
 pub(crate) struct Bench {
@@ -76,9 +77,10 @@ impl Bench {
         Ok(figures)
     }
 
-    /// Measures the hop through the TLS relay, which `tls_strict` selects with any features. The
-    /// server has no certificate, so this doesn't include encryption.
+    /// Measures the hop through the TLS relay. The server has no certificate, so this doesn't
+    /// include encryption.
     async fn relay(&self) -> Result<Vec<Figure>> {
+        coordinator_node::mysql::__private::prefer_tls_relay();
         let connect = async |prefix, setting| {
             let url = format!("{}&{setting}", self.url(prefix));
             let locks = coordinator_node::connect(&url).await?.locks;
@@ -86,7 +88,7 @@ impl Bench {
             anyhow::Ok(Claimant::new(locks, "k", 1))
         };
         let mut direct = connect("direct", "ssl-mode=disabled").await?;
-        let mut relayed = connect("relayed", "tls_strict=true").await?;
+        let mut relayed = connect("relayed", "ssl-mode=preferred").await?;
         let mut rounds = Vec::new();
         for _ in 0..self.effort.rounds(1000) {
             let baseline = timed(None, direct.round_trip()).await?;

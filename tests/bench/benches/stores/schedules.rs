@@ -52,9 +52,12 @@ pub(crate) async fn idle(effort: Effort, url: impl Fn(&str) -> String) -> Result
 /// Starts `coordinator cron`, and waits until it has stored all its schedules.
 async fn start_cron(url: &str, jobs: usize) -> Result<Program> {
     let crontab = NamedTempFile::new()?;
-    let lines: Vec<_> = (0..jobs).map(|job| format!("0 0 1 1 * true {job}")).collect();
+    let lines: Vec<_> = (0..jobs)
+        .map(|job| format!("# coordinator: name=job-{job}\n0 0 1 1 * true {job}"))
+        .collect();
     fs::write(&crontab, lines.join("\n"))?;
-    let mut member = Program::start(cli(url)?.args(["cron", "-q"]).arg(crontab.path()))?;
+    let arguments = ["cron", "-q", "--group=default", "--time-zone=UTC"];
+    let mut member = Program::start(cli(url)?.args(arguments).arg(crontab.path()))?;
     loop {
         let exit = timeout(Duration::from_secs(1), member.end()).await;
         ensure!(exit.is_err(), "`coordinator cron` exited");

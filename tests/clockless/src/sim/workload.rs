@@ -111,7 +111,7 @@ impl Application {
             .grace_period(ttl)
             .restart_after(ttl / 4)
             .restart_at_most(ttl);
-        let served = self.node.run_shards(config, move |shard| this.clone().run_shard(shard));
+        let served = self.node.sharding(config).run(move |shard| this.clone().run_shard(shard));
         tokio::select! {
             biased;
             result = served => self.check(result),

@@ -50,12 +50,13 @@ impl Sentinels {
         Ok(sentinels)
     }
 
-    /// Returns a Sentinel URL that includes `server`'s password.
+    /// Returns a Sentinel URL that includes `server`'s password, and accepts any `min-replicas-*`
+    /// settings.
     pub fn url(&self, server: &Redis) -> String {
         let ports = self.sentinels.iter().map(Redis::port);
         let hosts: Vec<_> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
         let (password, hosts) = (server.password(), hosts.join(","));
-        format!("redis-sentinel://:{password}@{hosts}/{SENTINEL_NAME}")
+        format!("redis-sentinel://:{password}@{hosts}/{SENTINEL_NAME}?accept_split_brain=true")
     }
 
     /// Returns the Sentinel processes.

@@ -1,7 +1,7 @@
 //! Consumes a table and a topic, for `tests/backends/postgres/consumer_versions.rs`.
 //!
-//! `cargo xtask beside` also compiles this file against past releases, so it may only use the API of
-//! version 0.1.6. Its arguments are the store's URL, the database's URL, a schema and a member name.
+//! `cargo xtask beside` also runs the last release's copy of this program, so keep its behavior
+//! compatible. Its arguments are the store's URL, the database's URL, a schema and a member name.
 //! It logs each event in the schema's table `applied`, and shuts down on SIGTERM.
 
 use std::env;

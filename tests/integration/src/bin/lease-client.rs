@@ -1,7 +1,7 @@
 //! Holds, awaits or watches one lease, for `tests/backends/wakeups.rs`.
 //!
-//! `cargo xtask beside` also compiles this file against past releases, so it may only use the API of
-//! version 0.1.2. Its arguments are a URL and `lock`, `permit` or `election`.
+//! `cargo xtask beside` also runs the last release's copy of this program, so keep its arguments and
+//! output compatible. Its arguments are a URL and `lock`, `permit` or `election`.
 //!
 //! | Command | Output |
 //! |---|---|

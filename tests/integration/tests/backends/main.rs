@@ -12,11 +12,3 @@ mod redis;
 mod redis_topologies;
 mod rules;
 mod wakeups;
-
-/// The parts of `cargo xtask sql` that don't touch the file system.
-#[path = "../../../../xtask/src/sql"]
-mod generator {
-    pub(crate) mod catalog;
-    pub(crate) mod lexer;
-    pub(crate) mod migration;
-}

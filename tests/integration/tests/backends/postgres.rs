@@ -2,6 +2,7 @@
 
 mod batches;
 mod bus;
+mod catalog;
 mod clock_steps;
 mod consumer_versions;
 mod deaths;
@@ -15,13 +16,11 @@ mod fences;
 mod fixtures;
 mod janitor;
 mod jit;
-mod listing;
 mod long_ttls;
 mod members;
 mod migrations;
 mod monitoring;
 mod notifications;
-mod old_clients;
 mod other_languages;
 mod pauses;
 mod polling;
@@ -41,4 +40,4 @@ mod store_time;
 mod table_batches;
 mod takeovers;
 mod upgrades;
-mod waits;
+pub(crate) mod waits;

@@ -1,7 +1,9 @@
-//! Waiters and observers are notified of another version's changes (P28, P29, D6).
+//! Waiters and observers are notified of another version's changes (P28, D6).
 //!
 //! `COORDINATOR_TEST_OLD_CLIENT` names the other version's `lease-client`. `cargo xtask beside` builds
-//! it for a past release. Otherwise, both sides run this version.
+//! it for the last release. Otherwise, both sides run this version.
+
+mod extended;
 
 use std::env;
 use std::process::Command;
@@ -36,6 +38,10 @@ async fn on_redis() {
     }
 }
 
+fn old_client() -> String {
+    env::var("COORDINATOR_TEST_OLD_CLIENT").unwrap_or_else(|_| NEW.to_owned())
+}
+
 fn with_parameters(url: &str, parameter: &str, name: &str) -> String {
     let separator = if url.contains('?') { '&' } else { '?' };
     format!("{url}{separator}{parameter}={name}&trust_empty_store=true")
@@ -43,7 +49,7 @@ fn with_parameters(url: &str, parameter: &str, name: &str) -> String {
 
 /// The process that gets woken starts first, so an old one is already listening during the migration.
 async fn check(store: &str, url: &str, kind: &str, wakes_old: bool) {
-    let old = env::var("COORDINATOR_TEST_OLD_CLIENT").unwrap_or_else(|_| NEW.to_owned());
+    let old = old_client();
     let (version, woken, holder) =
         if wakes_old { ("old", &*old, NEW) } else { ("new", NEW, &*old) };
     let (mut woken, mut holder) = (start(woken, url, kind).await, start(holder, url, kind).await);

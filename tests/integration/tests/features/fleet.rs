@@ -26,7 +26,7 @@ pub(crate) struct Fleet {
     pub(crate) round_trip: Duration,
     pub(crate) server: Server,
     pub(crate) ledger: Ledger,
-    url: String,
+    pub(crate) url: String,
     nodes: RefCell<Vec<Node>>,
     tasks: RefCell<JoinSet<Result<(), RunError>>>,
     _directory: TempDir,

@@ -14,6 +14,7 @@ mod manual;
 mod scenarios;
 mod servers;
 mod table;
+mod upgrades;
 
 use crate::table::Support::{self, No, With, Yes};
 

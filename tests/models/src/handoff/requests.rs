@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use coordinator_core::__private::Evidence;
 use coordinator_core::machine::planner::{PlannedSwap, PlannerAction, PlannerEvent};
-use coordinator_core::{Document, ErrorKind, Evidence, Snapshot, Swapped};
+use coordinator_core::{Document, ErrorKind, Snapshot, Swapped};
 
 use super::late::Late;
 use super::node::StoreRequest;

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
-use coordinator_node::core::{Evidence, Group, Member, MemberLife, MemberState, Report, Snapshot};
+use coordinator_node::core::__private::Evidence;
+use coordinator_node::core::{Group, Member, MemberLife, MemberState, Report, Snapshot};
 
 use super::{Invariant, Verdict};
 use crate::observation::{Observation, Swap};

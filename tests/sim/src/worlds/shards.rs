@@ -381,10 +381,10 @@ async fn serve(mut context: ProcessContext, world: Shards, list: watch::Receiver
                 items.run(work).await
             } else if world.dense {
                 let work = move |shard| run_dense_part(fork(), shard, settings.clone());
-                node.run_dense(config, work).await
+                node.sharding(config).run_dense(work).await
             } else {
                 let work = move |shard| run_owner(fork(), Owned::Shard(shard), settings.clone());
-                node.run_shards(config, work).await
+                node.sharding(config).run(work).await
             }
         };
         tokio::select! {

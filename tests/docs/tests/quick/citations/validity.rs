@@ -35,15 +35,9 @@ fn invalid(citations: &[Citation]) -> TestResult<Vec<String>> {
     let retired = index::retired_rules(&protocols);
     let mut defined = index::rules(&protocols);
     defined.extend(index::scenarios(&document("scenarios.md")?));
-    // Released migrations can't be edited, so they may still cite retired rules.
-    let released = std::fs::read_to_string(root().join("coordinator-postgres/sql/released.txt"))?;
-    let released = released.lines().filter_map(|line| line.split_once(' '));
-    let released: Vec<_> =
-        released.map(|(number, _)| format!("coordinator-postgres/sql/{number}/")).collect();
     let violation = |Citation { id, file, line, .. }: &Citation| {
         if retired.contains(&id.as_str()) {
-            let is_released = released.iter().any(|it| file.starts_with(it));
-            (!is_released).then(|| format!("{file}:{line} cites {id}, which is retired"))
+            Some(format!("{file}:{line} cites {id}, which is retired"))
         } else {
             let is_defined = defined.iter().any(|defined| defined.id == *id);
             (!is_defined).then(|| format!("{file}:{line} cites {id}, which no document defines"))
@@ -64,8 +58,7 @@ fn planted_citations_of_unknown_and_retired_rules_are_found() -> TestResult {
     let tree = tempfile::tempdir()?;
     for (path, text) in [
         ("coordinator-new/src/lib.rs", "// T1, T99."),
-        ("coordinator-postgres/sql/0001/locks.sql", "-- P9, P98."),
-        ("coordinator-postgres/sql/9999/locks.sql", "-- P9."),
+        ("coordinator-postgres/sql/locks.sql", "-- P98.\n-- P9."),
         ("coordinator-redis/lua/renew.lua", "return 1 -- D97."),
         ("target/debug/build/generated.rs", "// T96."),
         ("tests/released/old/example.rs", "// T95."),
@@ -76,8 +69,8 @@ fn planted_citations_of_unknown_and_retired_rules_are_found() -> TestResult {
     }
     let expected = [
         "coordinator-new/src/lib.rs:1 cites T99, which no document defines",
-        "coordinator-postgres/sql/0001/locks.sql:1 cites P98, which no document defines",
-        "coordinator-postgres/sql/9999/locks.sql:1 cites P9, which is retired",
+        "coordinator-postgres/sql/locks.sql:1 cites P98, which no document defines",
+        "coordinator-postgres/sql/locks.sql:2 cites P9, which is retired",
         "coordinator-redis/lua/renew.lua:1 cites D97, which no document defines",
     ];
     assert_eq!(invalid(&scan::citations(tree.path())?)?, expected);

@@ -69,7 +69,7 @@ const EXCEPTIONS: &[Exception] = &[
     Exception {
         options: &["leave_daemons"],
         missing_from: &[Rust, RustSet, Python, PythonSet, Node, NodeSet, Exec],
-        reason: "only a crontab job's run waits for background processes",
+        reason: "only the command runs programs, and `exec --leave-daemons` applies to every mode",
     },
 ];
 

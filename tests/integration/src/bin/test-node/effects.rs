@@ -23,7 +23,7 @@ pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
         backend: RedisBackend::connect(RedisConfig::from_url(store)?).await?,
     };
     let config = shards::config(&command)?.restart_at_most(Duration::from_millis(500));
-    node.run_shards(config, move |shard| apply(shard, target.clone())).await?;
+    node.sharding(config).run(move |shard| apply(shard, target.clone())).await?;
     Ok(())
 }
 

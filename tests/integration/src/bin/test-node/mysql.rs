@@ -16,7 +16,7 @@ pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
         .ok_or("`project-mysql` requires `pool=URL` and `by=FUNCTION`")?;
     let (pool, step) = (MySqlPool::connect(url).await?, format!("SELECT {by}(?, ?)"));
     let config = shards::config(&command)?.restart_at_most(Duration::from_millis(500));
-    node.run_shards(config, move |shard| project(shard, pool.clone(), step.clone())).await?;
+    node.sharding(config).run(move |shard| project(shard, pool.clone(), step.clone())).await?;
     Ok(())
 }
 

@@ -34,11 +34,11 @@ pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
         }
         let step = format!("select {by}($1, $2, $3)");
         let work = move |shard| consume(shard, events.clone(), pool.clone(), step.clone());
-        node.run_shards(config, work).await?;
+        node.sharding(config).run(work).await?;
     } else {
         let step = format!("select {by}($1, $2)");
         let work = move |shard| project(shard, pool.clone(), step.clone());
-        node.run_shards(config, work).await?;
+        node.sharding(config).run(work).await?;
     }
     Ok(())
 }

@@ -27,7 +27,7 @@ pub(crate) async fn run(node: Node, command: Command) -> Result<(), BoxError> {
         linger: command.duration("linger")?.unwrap_or_default(),
     };
     let config = config(&command)?;
-    node.run_shards(config, move |shard| work(shard, pace.clone())).await?;
+    node.sharding(config).run(move |shard| work(shard, pace.clone())).await?;
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! Crash detection. A member is only considered dead once all of its process's sessions have ended.
 
+mod terminations;
 mod watchers;
 
 use std::process::Command;
@@ -12,14 +13,14 @@ use coordinator_core::{
     Release,
 };
 use coordinator_harness::process::Program;
-use coordinator_harness::{Postgres, Proxy, Schema, Stop, fresh_schema};
+use coordinator_harness::{Postgres, Proxy, Schema, Stop, detects_crashes, with_crash_detection};
 use coordinator_postgres::PostgresConfig;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::Client;
 
 use crate::postgres::waits::{LONG, LONG_TTL};
-use coordinator_integration::postgres::{client, connect};
+use coordinator_integration::postgres::{client, connect, until_terminations_are_known};
 
 /// How long to wait before concluding that an event won't happen.
 const A_WHILE: Duration = Duration::from_millis(1_500);
@@ -141,8 +142,8 @@ fn is_dead(state: MemberState) -> bool {
 }
 
 const ALL: &str = "true";
-/// Both sessions share one lock. The listener also holds the fleet lock and the watching lock.
-const LISTENER: &str = "(select count(*) from pg_locks l where l.pid = a.pid and locktype = 'advisory' and mode = 'ShareLock' and granted) = 3";
+/// Both sessions share one lock. The listener also holds the fleet lock.
+const LISTENER: &str = "(select count(*) from pg_locks l where l.pid = a.pid and locktype = 'advisory' and mode = 'ShareLock' and granted) = 2";
 const CONTROL: &str = "(select count(*) from pg_locks l where l.pid = a.pid and locktype = 'advisory' and mode = 'ShareLock' and granted) = 1";
 
 async fn has_proof(server: &Client, schema: &Schema, process: &Process) -> bool {
@@ -196,19 +197,19 @@ async fn until_back(server: &Client, process: &Process) {
     }
 }
 
-/// Counts a process's advisory locks, excluding the fleet lock and the watching lock.
+/// Counts a process's advisory locks, excluding the fleet lock.
 async fn locks(server: &Client, process: &Process) -> i64 {
     let sql = "select count(*) from pg_locks l join pg_stat_activity a using (pid) \
         where application_name = $1 and locktype = 'advisory' and granted";
     let row = server.query_one(sql, &[&process.application_name]).await;
-    row.expect("query failed").get::<_, i64>(0) - 2
+    row.expect("query failed").get::<_, i64>(0) - 1
 }
 
 /// G5: when all of a process's sessions close, its watcher declares it dead. If the process is
 /// actually alive (A-CLOSE), it finds out on its next heartbeat.
 #[tokio::test]
 async fn a_member_whose_sessions_have_all_ended_is_dead_before_it_expires() {
-    let Some(schema) = fresh_schema() else { return };
+    let Some(schema) = with_crash_detection() else { return };
     let mut a = Process::join(&schema, "a").await;
     let mut b = Process::join(&schema, "b").await;
     let mut c = Process::join(&schema, "c").await;
@@ -233,7 +234,7 @@ async fn a_member_whose_sessions_have_all_ended_is_dead_before_it_expires() {
 /// for a while. The one that gets the lock second must not make the first one give up.
 #[tokio::test]
 async fn ending_a_dead_member_is_retried_while_another_watcher_holds_its_lock() {
-    let Some(schema) = fresh_schema() else { return };
+    let Some(schema) = with_crash_detection() else { return };
     let mut a = Process::join(&schema, "a").await;
     let (first, second) = (client(schema.url()).await, client(schema.url()).await);
     recover(&first, &schema, &mut a).await;
@@ -268,7 +269,7 @@ async fn a_crash_frees_leases_even_while_the_group_is_locked() {
 }
 
 async fn crash_while_the_group_is_locked(others: usize) {
-    let Some(schema) = fresh_schema() else { return };
+    let Some(schema) = with_crash_detection() else { return };
     let mut a = Process::join(&schema, "a").await;
     let mut b = Process::join(&schema, "b").await;
     let server = client(schema.url()).await;
@@ -316,7 +317,7 @@ async fn crash_while_the_group_is_locked(others: usize) {
 /// locks that it lost.
 #[tokio::test]
 async fn a_member_survives_losing_one_session() {
-    let Some(schema) = fresh_schema() else { return };
+    let Some(schema) = with_crash_detection() else { return };
     let mut a = Process::join(&schema, "a").await;
     let b = Process::join(&schema, "b").await;
     let server = client(schema.url()).await;
@@ -333,7 +334,7 @@ async fn a_member_survives_losing_one_session() {
         assert!(matches!(seen, MemberState::Live { .. }), "{seen:?}");
         recover(&server, &schema, &mut a).await;
     }
-    sleep(A_WHILE).await;
+    until_terminations_are_known(&server, schema.name()).await;
     a.die(&b);
     assert!(b.sees_dead(&a).await, "crash detection should work again");
 }
@@ -341,7 +342,7 @@ async fn a_member_survives_losing_one_session() {
 /// P7, G5: behind a proxy, closed connections don't prove that the process is dead.
 #[tokio::test]
 async fn a_member_behind_a_proxy_only_expires_by_ttl() {
-    let Some(schema) = fresh_schema() else { return };
+    let Some(schema) = with_crash_detection() else { return };
     let proxy = Proxy::before(schema.url()).await.expect("cannot start the proxy");
     let behind = PostgresConfig::new(proxy.url(schema.url()));
     let a = Process::with(&schema, "a", behind).await;
@@ -358,7 +359,7 @@ async fn a_member_behind_a_proxy_only_expires_by_ttl() {
 /// watcher.
 #[tokio::test]
 async fn a_dead_members_name_is_freed_immediately() {
-    let Some(schema) = fresh_schema() else { return };
+    let Some(schema) = with_crash_detection() else { return };
     let mut a = Process::join(&schema, "a").await;
     let config = PostgresConfig::new(schema.url()).application_name("other");
     let other = Backend::from(connect(&schema, config).await);
@@ -383,7 +384,7 @@ async fn a_dead_members_name_is_freed_immediately() {
 /// G5: crash detection for members can be turned off.
 #[tokio::test]
 async fn without_fast_death_members_outlive_their_sessions() {
-    let Some(schema) = fresh_schema() else { return };
+    let Some(schema) = with_crash_detection() else { return };
     let config = PostgresConfig::new(schema.url()).fast_death(false);
     let a = Process::with(&schema, "a", config).await;
     let b = Process::join(&schema, "b").await;
@@ -445,8 +446,12 @@ async fn a_server_restart_is_not_mistaken_for_member_crashes() {
             let seen = b.sees(other).await;
             assert!(matches!(seen, MemberState::Live { .. }), "{seen:?}");
         }
+        until_terminations_are_known(&inspector, schema.name()).await;
         c.die(&b);
-        assert!(b.sees_dead(&c).await, "crash detection should work again");
+        assert!(
+            !detects_crashes(schema.url()) || b.sees_dead(&c).await,
+            "the crash was not detected"
+        );
     }
 }
 
@@ -507,8 +512,9 @@ async fn an_abandoned_listener_stays_open_until_the_proof_is_withdrawn() {
         sleep(Duration::from_millis(20)).await;
     }
     recover(&inspector, &schema, &mut a).await;
+    until_terminations_are_known(&inspector, schema.name()).await;
     a.die(&b);
-    assert!(b.sees_dead(&a).await, "crash detection should work again");
+    assert!(!detects_crashes(schema.url()) || b.sees_dead(&a).await, "the crash was not detected");
 }
 
 /// R1: a request on an abandoned session must not run when the session's server process resumes.
@@ -578,7 +584,7 @@ impl std::fmt::Display for PostgresUrl<'_> {
 /// E3, G5: a killed process's shards are reassigned before its membership expires.
 #[tokio::test]
 async fn shards_fail_over_immediately_after_a_kill() {
-    let Some(schema) = fresh_schema() else { return };
+    let Some(schema) = with_crash_detection() else { return };
     let mut nodes = Vec::new();
     for name in ["a", "b", "c"] {
         let mut node = node(&schema, name);

@@ -9,7 +9,7 @@ use coordinator_core::{
     LockBackend, LockError, MemberId, Renewal,
 };
 use coordinator_harness::{Schema, fresh_schema};
-use coordinator_postgres::{Leases, PostgresBackend, PostgresConfig};
+use coordinator_postgres::{PostgresBackend, PostgresConfig};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -17,8 +17,8 @@ use tokio_postgres::error::SqlState;
 use crate::postgres::waits::{LONG, LONG_TTL};
 use coordinator_integration::postgres::{client, connect};
 
-fn config(schema: &Schema, leases: Leases) -> PostgresConfig {
-    PostgresConfig::new(schema.url()).leases(leases).application_name(schema.name())
+fn config(schema: &Schema) -> PostgresConfig {
+    PostgresConfig::new(schema.url()).application_name(schema.name())
 }
 
 fn locks(backend: PostgresBackend) -> Arc<dyn LockBackend> {
@@ -82,12 +82,12 @@ async fn until_disconnected(server: &Client, schema: &Schema) {
 async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
     let Some(schema) = fresh_schema() else { return };
     let server = client(schema.url()).await;
-    let old = locks(connect(&schema, config(&schema, Leases::Advisory)).await);
+    let old = locks(connect(&schema, config(&schema)).await);
     let token = granted(&old, &claim("a", 1)).await;
 
     drop_schema(&server, &schema).await;
     let since = Instant::now();
-    let new = Backend::from(connect(&schema, config(&schema, Leases::Advisory)).await);
+    let new = Backend::from(connect(&schema, config(&schema)).await);
     let (new_locks, members) = (new.locks.expect("locks"), new.members.expect("members"));
     let ends_within = quarantine(&new_locks, &claim("b", 2)).await;
     assert!(
@@ -125,29 +125,28 @@ async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
     drop((new_locks, members, new.bus, new.checkpoints, new.assignments));
     until_disconnected(&server, &schema).await;
     drop_schema(&server, &schema).await;
-    let alone = locks(connect(&schema, config(&schema, Leases::Advisory)).await);
+    let alone = locks(connect(&schema, config(&schema)).await);
     granted(&alone, &claim("c", 3)).await;
 }
 
-/// I5, I6: behind a pooler, sessions don't reveal which processes are alive, so a new schema with
-/// row leases starts in quarantine unless `trust_empty_store` is set. Holders from a dropped schema
-/// keep their leases.
+/// I5, I6: `quarantine_new_schema` doesn't rely on the sessions of earlier processes. Holders from a
+/// dropped schema keep their leases.
 #[tokio::test]
-async fn a_schema_of_row_leases_waits_unless_it_is_trusted_to_be_new() {
+async fn a_new_schema_is_quarantined_on_request() {
     let Some(schema) = fresh_schema() else { return };
     let server = client(schema.url()).await;
-    let first = locks(connect(&schema, config(&schema, Leases::Row)).await);
+    let first = locks(connect(&schema, config(&schema).quarantine_new_schema(true)).await);
     quarantine(&first, &claim("a", 1)).await;
     drop(first);
 
     drop_schema(&server, &schema).await;
-    let trusting = config(&schema, Leases::Row).trust_empty_store(true);
+    let trusting = config(&schema).trust_empty_store(true);
     let old = locks(connect(&schema, trusting).await);
     let held = claim("a", 1);
     let token = granted(&old, &held).await;
 
     drop_schema(&server, &schema).await;
-    let new = locks(connect(&schema, config(&schema, Leases::Row)).await);
+    let new = locks(connect(&schema, config(&schema).quarantine_new_schema(true)).await);
     quarantine(&new, &claim("b", 2)).await;
     let renewed = old.renew(&held, token).await.expect("request failed");
     assert_eq!(renewed, Renewal::Renewed, "the holder should keep its lease");
@@ -161,7 +160,7 @@ async fn a_schema_of_row_leases_waits_unless_it_is_trusted_to_be_new() {
 async fn a_schema_that_was_restored_from_a_dump_is_quarantined() {
     let Some(schema) = fresh_schema() else { return };
     let server = client(schema.url()).await;
-    let locks = locks(connect(&schema, config(&schema, Leases::Advisory)).await);
+    let locks = locks(connect(&schema, config(&schema)).await);
     granted(&locks, &claim("a", 1)).await;
     let restored = restore_identity(&schema);
     server.batch_execute(&restored).await.expect("restored");
@@ -176,7 +175,7 @@ async fn a_schema_that_was_restored_from_a_dump_is_quarantined() {
 async fn a_session_with_cached_plans_notices_a_restored_table() {
     let Some(schema) = fresh_schema() else { return };
     let server = client(schema.url()).await;
-    drop(connect(&schema, config(&schema, Leases::Advisory)).await);
+    drop(connect(&schema, config(&schema)).await);
     until_disconnected(&server, &schema).await;
     // Use one statement, because Postgres discards the plans when another test creates a schema.
     let (name, restore) = (schema.name(), restore_identity(&schema));

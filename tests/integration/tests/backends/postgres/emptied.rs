@@ -5,10 +5,10 @@ use std::time::Duration;
 use coordinator_core::{ErrorKind, Renewal};
 use coordinator_harness::{Postgres, Schema};
 use coordinator_integration::postgres::client;
-use coordinator_postgres::{PostgresBackend, Probe, migration_sql, role_sql};
+use coordinator_postgres::{PostgresBackend, Probe, role_sql};
 use coordinator_servers::Binaries;
 
-use crate::postgres::fixtures::migration_up_to;
+use crate::postgres::fixtures::released_schema;
 use crate::postgres::store::{Store, claim, granted, locks, quarantine};
 use crate::postgres::waits::{until, until_rows};
 
@@ -46,13 +46,17 @@ async fn a_schema_only_dump_starts_with_a_quarantine() {
     let Some(server) = server().await else { return };
     for version in 1..=Probe::SCHEMA_VERSION {
         let source = Store::of(Schema::at(server.url())).await;
-        source.run(&migration_up_to(&source.config(), version)).await;
+        if version == Probe::SCHEMA_VERSION {
+            source.install().await;
+        } else {
+            source.run(&released_schema(source.schema.name(), version)).await;
+        }
         let dump = dump(&source, &["--schema-only"]);
         for migrate in [true, false] {
             let store = Store::of(Schema::at(server.url())).await;
             load(&store, &dump.replace(source.schema.name(), store.schema.name())).await;
             if !migrate {
-                store.run(&migration_sql(&store.config()).expect("statements")).await;
+                store.install().await;
             }
             let locks = locks(store.config().migrate(migrate)).await;
             quarantine(&locks).await;
@@ -73,7 +77,7 @@ async fn truncated_tables_start_with_a_quarantine() {
     let Some(server) = server().await else { return };
     let truncated = async || {
         let store = Store::of(Schema::at(server.url())).await;
-        store.run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION)).await;
+        store.install().await;
         store.run(TRUNCATE).await;
         store
     };
@@ -139,7 +143,7 @@ async fn emptying_the_tables_does_not_deadlock_with_a_request_in_flight() {
     let Some(store) = Store::shared().await else {
         return;
     };
-    store.run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION)).await;
+    store.install().await;
     let session = client(store.schema.url()).await;
     let blocked =
         "select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))";
@@ -166,7 +170,7 @@ async fn partial_truncation_and_data_only_restores_start_a_quarantine() {
         &format!("{TRUNCATE}; {{dump}}"),
     ] {
         let store = Store::of(Schema::at(server.url())).await;
-        store.run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION)).await;
+        store.install().await;
         let data = dump(&store, &["--data-only", "--inserts"]);
         load(&store, &store.sql(statements).replace("{dump}", &data)).await;
         quarantine(&store.locks().await).await;
@@ -179,7 +183,7 @@ async fn partial_truncation_and_data_only_restores_start_a_quarantine() {
 async fn a_restore_in_progress_is_left_alone() {
     let Some(server) = server().await else { return };
     let store = Store::of(Schema::at(server.url())).await;
-    store.run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION)).await;
+    store.install().await;
     let sections = ["pre-data", "data", "post-data"];
     let [tables, data, keys] =
         sections.map(|section| dump(&store, &["--inserts", "--section", section]));

@@ -1,6 +1,6 @@
 //! SQL fixtures that the `postgres` and `postgres_faults` modules share.
 
-use coordinator_postgres::{PostgresConfig, migration_sql};
+use coordinator_integration::postgres::renamed_dump;
 
 /// Wraps `wait_for_lease`. A waiter's first call adds it to the queue as usual, but the entry never
 /// expires. Subsequent calls are polls, and always report that the lease is held.
@@ -29,13 +29,30 @@ pub(crate) fn disable_polling_sql(schema: &str) -> String {
     DISABLE_POLLING.replace("{schema}", schema)
 }
 
-/// Returns a migration script that stops at `version`.
-pub(crate) fn migration_up_to(config: &PostgresConfig, version: i32) -> String {
-    let all = migration_sql(config).expect("a valid configuration");
-    let next_step = format!("history where version = {}) then", version + 1);
-    let Some((before, _)) = all.split_once(&next_step) else {
-        return all;
-    };
-    let (before, _) = before.rsplit_once("do $coordinator$").expect("a step");
-    format!("{before} commit;")
+/// A recorded dump of each schema version, starting with 1.
+const DUMPS: [&str; 7] = [
+    include_str!("../../../../data/postgres-bcb5606-advisory.sql"),
+    include_str!("../../../../data/855debd/postgres.sql"),
+    include_str!("../../../../data/39d64bfd/postgres.sql"),
+    include_str!("../../../../data/0ddda720/postgres.sql"),
+    include_str!("../../../../data/ce084ac7/postgres.sql"),
+    include_str!("../../../../data/cd0929e0/postgres.sql"),
+    include_str!("../../../../data/c8108338/postgres.sql"),
+];
+
+/// Makes a loaded dump look as if it had just been created on this server.
+const MAKE_NEW: &str = "reset all;
+    do $$ declare name text; begin
+        for name in select tablename from pg_tables
+            where schemaname = '{schema}' and tablename not in ('history', 'identity')
+        loop
+            execute format('delete from {schema}.%I', name);
+        end loop;
+    end $$;
+    update {schema}.identity set memory = {schema}.memory(), since = '-infinity', max_ttl = 30000;";
+
+/// Returns SQL that creates an unused schema, as the release with this schema version did.
+pub(crate) fn released_schema(name: &str, version: i32) -> String {
+    let dump = DUMPS[usize::try_from(version - 1).expect("versions start at 1")];
+    renamed_dump(dump, name) + &MAKE_NEW.replace("{schema}", name)
 }

@@ -14,17 +14,19 @@ use coordinator_postgres::PostgresConfig;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Client;
 
-use crate::postgres::waits::{LONG, LONG_TTL};
+use crate::postgres::waits::{LONG, LONG_TTL, until_rows};
 use coordinator_integration::postgres::{client, connect};
 
 const INSTANCE: Instance = Instance::from_bytes([7; 16]);
 /// More rows than a single batch can delete.
 const MANY: i64 = 2_500;
 
+/// The cleanup of lock names, and of everything else.
+const FUNCTIONS: [&str; 2] = ["sweep_names", "sweep"];
+
 /// Every table that grows with use.
-const TABLES: [&str; 11] = [
+const TABLES: [&str; 9] = [
     "assignment",
-    "beat",
     "checkpoint",
     "claiming",
     "closing",
@@ -32,17 +34,13 @@ const TABLES: [&str; 11] = [
     "incarnation",
     "member",
     "member_group",
-    "pulse",
     "row_lease",
 ];
 
 /// Moves all stored data `{ms}` milliseconds into the past.
 const AGE: &str = "
-    update {schema}.fence set token = greatest(1, token - {ms}), released_at = released_at - {span};
+    update {schema}.fence set token = greatest(1, token - {ms});
     update {schema}.closing set token = greatest(1, token - {ms});
-    update {schema}.beat set token = greatest(1, token - {ms}), at = at - {span};
-    update {schema}.pulse set at = at - {span};
-    update {schema}.session_marker set at = at - {span};
     update {schema}.row_lease set token = greatest(1, token - {ms}), expires_at = expires_at - {span},
         released_at = released_at - {span};
     update {schema}.member set incarnation = incarnation - {ms}, expires_at = expires_at - {span},
@@ -74,7 +72,10 @@ impl Sandbox {
         let schema = fresh_schema()?;
         let backend = Backend::from(connect(&schema, idle(&schema)).await);
         let client = client(schema.url()).await;
-        Some(Self { schema, client, backend })
+        let sandbox = Self { schema, client, backend };
+        // The backend's first cleanup creates this row, and it runs no others.
+        until_rows(&sandbox.client, &sandbox.sql("select from {schema}.name_sweep"), 1).await;
+        Some(sandbox)
     }
 
     fn sql(&self, statement: &str) -> String {
@@ -107,24 +108,24 @@ impl Sandbox {
         counts
     }
 
-    /// Runs a full cleanup round regardless of the interval, and returns the number of batches.
+    /// Runs full cleanup rounds regardless of the interval, and returns the number of batches.
     async fn sweep(&self) -> usize {
         let mut batches = 0;
-        while sweep(&self.client, &self.schema, 0).await.1 {
-            batches += 1;
+        for function in FUNCTIONS {
+            batches += self.round(function, 0).await.len();
         }
-        batches + 1
+        batches
     }
 
-    /// Runs a full cleanup round if none ran in the last ten minutes, and returns the number of
-    /// rows deleted.
-    async fn sweep_if_due(&self) -> i64 {
-        let mut total = 0;
+    /// Runs a round unless one ran in the last `every` milliseconds, and returns the number of rows
+    /// that each batch deleted.
+    async fn round(&self, function: &str, every: i64) -> Vec<i64> {
+        let mut deleted = Vec::new();
         loop {
-            let (deleted, has_more) = sweep(&self.client, &self.schema, 600_000).await;
-            total += deleted;
+            let (rows, has_more) = sweep(&self.client, &self.schema, function, every).await;
+            deleted.push(rows);
             if !has_more {
-                return total;
+                return deleted;
             }
         }
     }
@@ -132,17 +133,6 @@ impl Sandbox {
     async fn locks(&self) -> Arc<dyn LockBackend> {
         let backend = Backend::from(connect(&self.schema, idle(&self.schema)).await);
         backend.locks.expect("locks")
-    }
-
-    /// Rewrites the matching leases as schema version 1 advisory lock leases.
-    async fn as_by_session_lock(&self, keys: &str) {
-        let changed = format!(
-            "insert into {{schema}}.beat (id, token, at, witness)
-                select id, token, clock_timestamp(), true from {{schema}}.fence where key like '{keys}';
-             update {{schema}}.fence set path = 'direct' where key like '{keys}';
-             delete from {{schema}}.row_lease where key like '{keys}';"
-        );
-        self.run(&changed).await;
     }
 
     async fn join(&self, group: &str, name: &str) -> Incarnation {
@@ -200,16 +190,18 @@ impl Sandbox {
     }
 }
 
-/// Returns the SQL call for one batch. Tests share a database, so each uses its own lock.
-fn sweep_of(schema: &Schema, every: &str) -> String {
+/// Returns a query for one batch. Tests share a database, so each uses its own lock.
+fn sweep_of(schema: &Schema, function: &str, every: i64) -> String {
     let name = schema.name();
-    format!("{name}.sweep(hashtextextended('{name}', 0), {every})")
+    format!(
+        "select gone, more from {name}.{function}(hashtextextended('{name}', 0), {every}) \
+         as batch (gone, more)"
+    )
 }
 
 /// Runs one batch. Returns the number of rows deleted, and whether more remain.
-async fn sweep(client: &Client, schema: &Schema, every: i64) -> (i64, bool) {
-    let sweep = format!("select gone, more from {}", sweep_of(schema, "$1"));
-    let row = client.query_one(&sweep, &[&every]).await;
+async fn sweep(client: &Client, schema: &Schema, function: &str, every: i64) -> (i64, bool) {
+    let row = client.query_one(&sweep_of(schema, function, every), &[]).await;
     let row = row.expect("sweep failed");
     (row.get(0), row.get(1))
 }
@@ -235,24 +227,18 @@ async fn tables_shrink_back_to_their_original_size() {
     };
     let before = sandbox.counts().await;
     let mut newest = FencingToken::new(0);
-    for leases in ["Advisory", "Row"] {
-        let locks = sandbox.locks().await;
-        for number in 0..20 {
-            let claim = claim(&format!("{leases}/{number}"), 1);
-            let token = granted(&locks, &claim).await;
-            newest = newest.max(token);
-            // Release half of them, and let the rest expire.
-            if number % 2 == 0 {
-                let released = locks.release(&claim, token, None).await;
-                released.expect("request failed");
-            }
+    let locks = sandbox.locks().await;
+    for number in 0..20 {
+        let claim = claim(&format!("lock/{number}"), 1);
+        let token = granted(&locks, &claim).await;
+        newest = newest.max(token);
+        // Release half of them, and let the rest expire.
+        if number % 2 == 0 {
+            let released = locks.release(&claim, token, None).await;
+            released.expect("request failed");
         }
     }
-    sandbox.as_by_session_lock("Advisory/%").await;
-    sandbox.many_fences("Row/0").await;
-    sandbox
-        .run("insert into {schema}.pulse (id, at) select id, at from {schema}.beat limit 3")
-        .await;
+    sandbox.many_fences("lock/0").await;
     for number in 0..25 {
         let group = format!("group {number}");
         let (leaves, expires) =
@@ -266,7 +252,7 @@ async fn tables_shrink_back_to_their_original_size() {
     // A day later, the counters for members, groups and keyspaces are still needed.
     sandbox.age(24).await;
     let batches = sandbox.sweep().await;
-    assert!(batches > 2, "{MANY} rows were deleted in {batches} batches");
+    assert!(batches > 3, "{MANY} rows were deleted in {batches} batches");
     let later = sandbox.counts().await;
     for ((table, was), (_, is)) in full.iter().zip(&later) {
         match *table {
@@ -282,8 +268,7 @@ async fn tables_shrink_back_to_their_original_size() {
     sandbox.sweep().await;
     assert_eq!(sandbox.counts().await, before);
 
-    let locks = sandbox.locks().await;
-    assert!(granted(&locks, &claim("Row/0", 2)).await > newest);
+    assert!(granted(&locks, &claim("lock/0", 2)).await > newest);
 }
 
 /// K3, G7, U14: cleanup keeps live rows, user data, and counters that are still needed.
@@ -293,17 +278,7 @@ async fn live_and_needed_rows_stay() {
         return;
     };
     let rows = sandbox.locks().await;
-    for key in ["s/long", "s/unheard", "s/announced"] {
-        granted(&rows, &claim(key, 1)).await;
-    }
-    for key in ["s/released", "s/young"] {
-        let claim = claim(key, 1);
-        let token = granted(&rows, &claim).await;
-        let released = rows.release(&claim, token, None).await;
-        released.expect("request failed");
-    }
-    sandbox.as_by_session_lock("s/%").await;
-    for key in ["r/long", "r/released"] {
+    for key in ["r/long", "r/released", "r/young", "r/announced"] {
         granted(&rows, &claim(key, 1)).await;
     }
     let incarnation = sandbox.join("living", "long").await;
@@ -317,22 +292,15 @@ async fn live_and_needed_rows_stay() {
         .run(
             // These leases are live. They were just renewed, although their tokens are nine days
             // old.
-            "update {schema}.beat set at = clock_timestamp()
-                where id in (select id from {schema}.fence where key = 's/long');
-             update {schema}.row_lease set expires_at = clock_timestamp() + interval '1 hour' where key = 'r/long';
+            "update {schema}.row_lease set expires_at = clock_timestamp() + interval '1 hour' where key = 'r/long';
              update {schema}.member set expires_at = clock_timestamp() + interval '1 hour' where name = 'long';
-             -- A crash just emptied the beat table.
-             delete from {schema}.beat where id in (select id from {schema}.fence where key = 's/unheard');
-             update {schema}.session_marker set at = clock_timestamp();
-             -- One lease was just released. The other is old, but has a recent token.
-             update {schema}.fence set released_at = clock_timestamp() where key = 's/released';
-             update {schema}.fence set token = {schema}.wall() - 1000 where key = 's/young';
-             update {schema}.beat set at = clock_timestamp()
-                where id in (select id from {schema}.fence where key in ('s/released', 's/young'));
+             -- These fences have no lease, but one has a recent token.
+             delete from {schema}.row_lease where key in ('r/young', 'r/announced');
+             update {schema}.fence set token = {schema}.wall() - 1000 where key = 'r/young';
              -- A takeover is in progress.
-             insert into {schema}.closing (id, key, token) select id, key, {schema}.wall() from {schema}.fence where key = 's/announced'
+             insert into {schema}.closing (id, key, token) select id, key, {schema}.wall() from {schema}.fence where key = 'r/announced'
                 on conflict (id) do update set token = excluded.token;
-             insert into {schema}.closing (id, key, token) values (gen_random_uuid(), 's/first', {schema}.wall());
+             insert into {schema}.closing (id, key, token) values (gen_random_uuid(), 'r/first', {schema}.wall());
              -- Released long ago, but its token is too recent to delete.
              update {schema}.row_lease set released = true, released_at = clock_timestamp() - interval '3 days',
                 token = {schema}.wall() - 1000 where key = 'r/released';
@@ -367,10 +335,15 @@ async fn nothing_is_deleted_in_quarantine() {
     granted(&rows, &claim("r/x", 1)).await;
     sandbox.age(9 * 24).await;
     sandbox.run("update {schema}.identity set memory = 'a server that is lost'").await;
-    assert_eq!(sweep(&sandbox.client, &sandbox.schema, 0).await, (0, false));
+    for function in FUNCTIONS {
+        assert_eq!(sandbox.round(function, 0).await, [0], "{function}");
+    }
     sandbox.run("update {schema}.identity set since = '-infinity'").await;
-    let (gone, _) = sweep(&sandbox.client, &sandbox.schema, 0).await;
-    assert_eq!(gone, 2, "expected one row each from row_lease and fence");
+    assert_eq!(
+        sandbox.round("sweep_names", 0).await,
+        [2],
+        "expected one row each from row_lease and fence"
+    );
 }
 
 /// A completed claim's announcement is deleted regardless of its age.
@@ -392,8 +365,7 @@ async fn completed_claim_announcements_are_deleted() {
     }
 }
 
-/// Concurrent janitors never block each other or delete a row twice. Together they run one round
-/// per interval.
+/// Concurrent janitors never block each other or delete a row twice.
 #[tokio::test]
 async fn janitors_do_not_collide() {
     let Some(sandbox) = Sandbox::new().await else {
@@ -408,13 +380,13 @@ async fn janitors_do_not_collide() {
     let open = first.transaction().await.expect("cannot begin a transaction");
     // Cleanup sets a short idle timeout, but this transaction must stay open.
     let batch = format!(
-        "select gone, set_config('idle_in_transaction_session_timeout', '0', true) from {}",
-        sweep_of(&sandbox.schema, "0")
+        "select gone, set_config('idle_in_transaction_session_timeout', '0', true) from ({}) as swept",
+        sweep_of(&sandbox.schema, "sweep_names", 0)
     );
     let row = open.query_one(&batch, &[]).await.expect("sweep failed");
     let gone: i64 = row.get(0);
     assert!(gone > 0);
-    let other = timeout(LONG, sweep(&sandbox.client, &sandbox.schema, 0)).await;
+    let other = timeout(LONG, sweep(&sandbox.client, &sandbox.schema, "sweep_names", 0)).await;
     assert_eq!(other.expect("the sweep should not block"), (0, false));
     open.commit().await.expect("commit failed");
 
@@ -439,18 +411,30 @@ async fn janitors_do_not_collide() {
     assert_eq!(sandbox.count("fence").await, 0);
     // The limit counts the copied fences, plus the original fence and its lease row.
     assert!(total <= MANY + 2, "{total} rows were reported as deleted");
+}
 
-    granted(&rows, &claim("r/x", 2)).await;
-    sandbox.age(9 * 24).await;
-    assert_eq!(sandbox.sweep_if_due().await, 2);
-    granted(&rows, &claim("r/y", 1)).await;
-    let old = "update {schema}.fence set token = 1; update {schema}.row_lease \
-        set token = 1, expires_at = expires_at - interval '9 days'; update {schema}.closing set token = 1;";
-    sandbox.run(old).await;
-    assert_eq!(sandbox.sweep_if_due().await, 0);
-    // Simulate the server's clock being set back.
-    sandbox.run("update {schema}.swept set at = clock_timestamp() + interval '1 hour'").await;
-    assert_eq!(sandbox.sweep_if_due().await, 2);
+/// The fleet runs one round per interval, unless the server's clock was set back.
+#[tokio::test]
+async fn a_round_only_runs_when_it_is_due() {
+    let Some(sandbox) = Sandbox::new().await else {
+        return;
+    };
+    let rows = sandbox.locks().await;
+    for (shift, deleted) in [("-1 hour", 1), ("0", 0), ("1 hour", 1)] {
+        sandbox.sweep().await;
+        granted(&rows, &claim(shift, 1)).await;
+        sandbox
+            .run(&format!(
+                "update {{schema}}.fence set token = 1; delete from {{schema}}.row_lease;
+                 insert into {{schema}}.claiming values (gen_random_uuid(), 0, 1);
+                 update {{schema}}.swept set at = now() + '{shift}';
+                 update {{schema}}.name_sweep set started_at = now() + '{shift}'"
+            ))
+            .await;
+        for function in FUNCTIONS {
+            assert_eq!(sandbox.round(function, 600_000).await, [deleted], "{function}, {shift}");
+        }
+    }
 }
 
 /// F1: the janitor and a fenced transaction do not wait for each other.

@@ -32,7 +32,7 @@ async fn leases_members_and_quarantines_follow_the_configured_limit() {
             .run(
                 "update {schema}.row_lease set token = token - 600000, expires_at = expires_at - interval '10 minutes';
                  update {schema}.fence set token = token - 600000;
-                 select {schema}.sweep(hashtextextended('{schema}', 0), 0)",
+                 select {schema}.delete_free_names('(0,0)', '(100,0)')",
             )
             .await;
         let refused = locks.acquire(&claim("k", "rival")).await;

@@ -1,12 +1,10 @@
-//! Which requests send a notification (P28, P29, G10).
+//! Which requests send a notification (P28, G10).
 
 use std::future::poll_fn;
 use std::time::Duration;
 
 use coordinator_core::{ClaimId, Instance, Join, Key};
-use coordinator_integration::postgres::client;
 use coordinator_node::Node;
-use coordinator_postgres::migration_sql;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use tokio::sync::mpsc;
@@ -141,11 +139,9 @@ async fn a_grant_that_races_with_a_new_watch_is_noticed() {
     };
     cycle(&locks, "known", 1).await;
     store.run("update {schema}.row_lease set released_at = now() - interval '1 minute'").await;
-    let old = client(store.schema.url()).await;
     for key in ["new", "known"].map(Key::from) {
         store.run("delete from {schema}.lease_watch").await;
         store.run(&format!("begin; {}", grant(key.as_str()))).await;
-        old.batch_execute(&store.sql("select {schema}.hello()")).await.unwrap();
         let mut changed = locks.changed(&key);
         assert!(changed.as_mut().now_or_never().is_none());
         assert_eq!(locks.holder(&key).await.unwrap(), None);
@@ -162,46 +158,6 @@ async fn a_grant_that_races_with_a_new_watch_is_noticed() {
     timeout(LONG, changed).await.unwrap().unwrap();
 }
 
-/// P29.
-#[tokio::test]
-async fn every_change_is_broadcast_while_an_older_version_listens() {
-    let Some(store) = Store::shared().await else {
-        return;
-    };
-    let locks = locks_with_fast_cleanup(&store).await;
-    let (mut bystander, old) = (Bystander::start(&store).await, client(store.schema.url()).await);
-    let fleet_lock = advisory_key(&store, "fleet", "");
-    let connect = format!("select {{schema}}.hello(), pg_advisory_lock_shared({fleet_lock})");
-    old.batch_execute(&store.sql(&connect)).await.unwrap();
-    store.run(END_WATCHES).await;
-    let extended = store.sql("select from {schema}.lease_watch where keep_until > now()");
-    until_rows(&store.client, &extended, 1).await;
-    cycle(&locks, "key", 1).await;
-    assert_eq!(bystander.count().await, 2);
-
-    old.batch_execute("select pg_advisory_unlock_all()").await.unwrap();
-    store.run(END_WATCHES).await;
-    until_rows(&store.client, &store.sql("select from {schema}.lease_watch"), 0).await;
-    cycle(&locks, "key", 2).await;
-    assert_eq!(bystander.count().await, 0);
-}
-
-/// P29.
-#[tokio::test]
-async fn an_older_version_connects_without_waiting_for_a_commit_or_a_restore() {
-    let Some(store) = Store::shared().await else {
-        return;
-    };
-    store.run(&migration_sql(&store.config().trust_empty_store(true)).unwrap()).await;
-    store.run("select {schema}.session_identity()").await;
-    store.run("begin; set local synchronous_commit = on; select {schema}.hello()").await;
-    assert_eq!(store.scalar::<String>("show synchronous_commit").await, "off");
-    let (other, hello) = (client(store.schema.url()).await, store.sql("select {schema}.hello()"));
-    timeout(LONG, other.batch_execute(&hello)).await.unwrap().unwrap();
-    store.run("rollback; alter table {schema}.lease_watch drop constraint lease_watch_pkey").await;
-    other.batch_execute(&hello).await.unwrap();
-}
-
 /// G10.
 #[tokio::test]
 async fn a_burst_of_joins_to_a_large_group_shares_its_notifications() {
@@ -215,17 +171,13 @@ async fn a_burst_of_joins_to_a_large_group_shares_its_notifications() {
     // A version that is ahead of the clock advances by one per join, as if 1 ms had passed.
     store.run("update {schema}.member_group set members = 8000000000000").await;
     let mut bystander = Bystander::start(&store).await;
-    for (function, joins, expected) in
-        [("add_member", 30, 30), ("add_member", 80, 1), ("enter_group", 2, 2)]
-    {
-        let join = format!(
-            "select {{schema}}.{function}(id, name, gen_random_uuid(), gen_random_uuid()::text, id, \
-             false, 300000000, null, '{{}}', null, 1, '{{}}', 1) from {{schema}}.member_group"
-        );
+    let join = "select {schema}.add_member(id, name, gen_random_uuid(), gen_random_uuid()::text, id, \
+        false, 300000000, null, '{}', null, 1, '{}', 1) from {schema}.member_group";
+    for (joins, expected) in [(30, 30), (80, 1)] {
         for _ in 0..joins {
-            store.run(&join).await;
+            store.run(join).await;
         }
-        assert_eq!(bystander.count().await, expected, "{joins} calls of {function}");
+        assert_eq!(bystander.count().await, expected, "{joins} joins");
     }
     members.join(&request("last")).await.unwrap();
     assert!(bystander.next().await.starts_with('m'));

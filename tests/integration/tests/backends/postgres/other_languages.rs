@@ -107,7 +107,7 @@ async fn the_page_shows_leaders_members_and_shards() -> Result<()> {
                 Ok(())
             }
         };
-        owner.run_shards(ShardConfig::new("orders", 1), work).await
+        owner.sharding(ShardConfig::new("orders", 1)).run(work).await
     });
     timeout(LONG, is_saved.recv()).await?;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinator_core::{Acquisition, Claim, Renewal};
-use coordinator_harness::{Proxy, fresh_schema};
+use coordinator_harness::{Proxy, fresh_schema, with_crash_detection};
 use coordinator_integration::postgres::client;
 use coordinator_postgres::Takeover;
 use futures_util::FutureExt as _;
@@ -49,7 +49,7 @@ async fn only_a_lease_that_closed_sessions_can_free_is_paused() {
 /// transaction.
 #[tokio::test]
 async fn a_crash_frees_every_lease_except_those_that_survive_restarts() {
-    let Some(schema) = fresh_schema() else { return };
+    let Some(schema) = with_crash_detection() else { return };
     let a = Process::with(&schema, "a", |config| config).await;
     let b = Process::with(&schema, "b", |config| config).await;
     let server = client(schema.url()).await;
@@ -90,7 +90,7 @@ async fn a_crash_frees_every_lease_except_those_that_survive_restarts() {
 /// P17: the holder's own `takeover` setting doesn't stop another process from taking over.
 #[tokio::test]
 async fn a_holder_that_waits_out_other_leases_still_pauses() {
-    let Some(schema) = fresh_schema() else { return };
+    let Some(schema) = with_crash_detection() else { return };
     let proxy = Proxy::before(schema.url()).await.expect("a proxy");
     let a = Process::with(&schema, "a", |mut config| {
         config.url = proxy.url(schema.url());

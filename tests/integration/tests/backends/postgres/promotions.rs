@@ -182,18 +182,14 @@ async fn a_running_process_that_misses_a_write_restores_the_full_quarantine() {
     until_vetoed(&cluster.newcomer("heartbeat").await).await;
 }
 
-/// I10: a plain client stands in for an older version, which calls the same functions.
+/// I10.
 #[tokio::test]
 async fn the_promise_only_shortens_a_quarantine_that_it_covers() {
     let Some(cluster) = Cluster::start().await else {
         return;
     };
-    let noticed = "select older_notices.check_data(3600000, 'advisory', false, \
-        (select predecessor from older_notices.quarantine_details), null, 3600000000, null, null, null)";
     // The schema, and what happens before and after a current process connects.
     let cases = [
-        ("older_starts", "select older_starts.quarantine()", ""),
-        ("older_notices", "", noticed),
         ("reported_first", "select reported_first.restored()", ""),
         ("reported_later", "", "select reported_later.restored()"),
         ("running", "", ""),

@@ -6,10 +6,8 @@ use std::time::Duration;
 use coordinator_core::{FencingToken, Renewal};
 use coordinator_harness::{Postgres, Schema};
 use coordinator_integration::postgres::client;
-use coordinator_postgres::Probe;
 use futures_util::future::join_all;
 
-use crate::postgres::fixtures::migration_up_to;
 use crate::postgres::store::{Locks, Store, claim, granted, locks};
 use crate::postgres::waits::{until, until_rows};
 
@@ -86,8 +84,7 @@ async fn free_names_are_deleted_and_stale_writes_stay_refused() {
     assert_eq!(fence_error(&store, "released", stale).await, "CO002");
 }
 
-/// K1, P21: new tokens exceed the deleted ones, even for version 1 clients. Cleanup continues while
-/// the clock is behind.
+/// K1: new tokens exceed the deleted ones. Cleanup continues while the clock is behind.
 #[tokio::test]
 async fn tokens_exceed_the_deleted_ones_after_the_clock_steps_back() {
     let Some(store) = Store::shared().await else {
@@ -99,12 +96,8 @@ async fn tokens_exceed_the_deleted_ones_after_the_clock_steps_back() {
     until_rows(&store.client, &rows, 0).await;
     store.run("create or replace function {schema}.wall() returns bigint language sql as 'select 1000'").await;
     assert_eq!(i64::from(granted(&locks, &claim("k", "b")).await), deleted + 1);
-    let by_row = "select token from {schema}.row_acquire(gen_random_uuid(), 'old', 'old', gen_random_uuid(), 1, 1000, null)";
-    assert_eq!(store.scalar::<i64>(by_row).await, deleted + 1);
 
     store.run("update {schema}.deleted_token set highest = highest + 7200000").await;
-    let by_lock = "select wall from {schema}.lease_view(gen_random_uuid(), 'old', 1)";
-    assert!(store.scalar::<i64>(by_lock).await > deleted + 7_200_000);
     acquire_and_release(&locks, "ahead").await;
     store.run("update {schema}.row_lease set released_at = released_at - interval '3 minutes' where key = 'ahead'").await;
     let ahead = store.sql("select from {schema}.fence where key = 'ahead'");
@@ -118,13 +111,12 @@ async fn delete_free_names(store: &Store) {
         .run(
             "create or replace function {schema}.long_free() returns timestamptz language sql
                 as $$ select clock_timestamp() + interval '1 second' $$;
-             select {schema}.sweep_lease_rows(100)",
+             select {schema}.delete_free_names('(0,0)', '(100,0)')",
         )
         .await;
 }
 
-/// I6: a stale lease can't be restored. This also applies to version 1 clients, which don't report
-/// whether they still trust the lease.
+/// I6: a stale lease can't be restored.
 #[tokio::test]
 async fn a_stale_lease_is_not_restored_after_its_successor_was_deleted() {
     let Some(store) = Store::shared().await else {
@@ -141,10 +133,6 @@ async fn a_stale_lease_is_not_restored_after_its_successor_was_deleted() {
 
     let renewal = locks.renew(&stalled, stale).await;
     assert_eq!(renewal.expect("request failed"), Renewal::Lost);
-    let register = format!(
-        "select {{schema}}.lease_register(gen_random_uuid(), 'k', 1, {stale}, 'old', gen_random_uuid(), 1, 1000, false, false)"
-    );
-    assert!(!store.scalar::<bool>(&register).await);
     assert_eq!(fence_error(&store, "k", stale).await, "CO003");
 }
 
@@ -226,37 +214,15 @@ async fn no_batch_reads_a_whole_table_even_if_it_was_planned_while_the_table_was
     store
         .run("analyze {schema}.row_lease, {schema}.fence; set plan_cache_mode = force_generic_plan")
         .await;
-    let batches = [
-        "select {schema}.sweep_names(hashtext('{schema}'), 0)",
-        "select {schema}.sweep(hashtext('{schema}'), 0)",
-    ];
-    store.run(&batches.join(";")).await;
+    let batch = "select {schema}.sweep_names(hashtext('{schema}'), 0)";
+    store.run(batch).await;
     store.run(AGE).await;
     store.run(&MULTIPLY.replace("{count}", &NAMES.to_string())).await;
 
-    for batch in batches.repeat(2) {
+    for _ in 0..2 {
         let read = rows_read_by(&store, batch).await;
         assert!((1..NAMES).contains(&read), "`{batch}` read {read} rows");
     }
-}
-
-/// Older clients only call `sweep`, and stop as soon as it reports that the round is complete.
-#[tokio::test]
-async fn the_general_cleanup_continues_past_batches_that_delete_nothing() {
-    let Some(store) = Store::shared().await else {
-        return;
-    };
-    let owner = locks(store.config().clean_every(Duration::MAX)).await;
-    acquire_and_release(&owner, "first").await;
-    store.run(AGE).await;
-    store.run(&MULTIPLY.replace("{count}", "2000")).await;
-    store
-        .run("update {schema}.row_lease set released_at = clock_timestamp() where attempt <= 1500")
-        .await;
-
-    let more = "select more from {schema}.sweep(hashtext('{schema}'), 600000)";
-    while store.scalar::<bool>(more).await {}
-    assert_eq!(store.scalar::<i64>("select count(*) from {schema}.fence").await, 1500);
 }
 
 /// Behind a pooler or with an application's pool, the commit is a separate round trip.
@@ -266,7 +232,7 @@ async fn a_client_that_freezes_before_committing_a_cleanup_is_disconnected() {
         return;
     };
     // Without a backend, cleanup only runs when the test triggers it.
-    store.run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION)).await;
+    store.install().await;
     store
         .run("update {schema}.identity set since = '-infinity'; insert into {schema}.name_sweep default values")
         .await;
@@ -296,8 +262,6 @@ async fn churning_names_runs_no_ddl_and_the_tables_stay_bounded() {
         create function record_ddl() returns event_trigger language plpgsql
             as $$ begin insert into public.ddl values (tg_tag); end $$;
         create event trigger record_ddl on ddl_command_start execute function record_ddl()";
-    const OLDER_CLEANUP: &str =
-        "select {schema}.compact_table(t::text) from {schema}.name_tables() as t";
 
     let server = Postgres::start(&[("autovacuum", "off")]).await;
     let Some(server) = server.expect("cannot start Postgres") else {
@@ -318,7 +282,6 @@ async fn churning_names_runs_no_ddl_and_the_tables_stay_bounded() {
         store.run(AGE).await;
         peaks.push(store.scalar(SIZE).await);
         until_rows(&store.client, &store.sql(ROWS), 0).await;
-        store.run(OLDER_CLEANUP).await;
         vacuum(&store).await;
     }
     let commands: Vec<String> = store.scalar("select array(table ddl)").await;

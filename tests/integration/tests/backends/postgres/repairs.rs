@@ -71,5 +71,5 @@ async fn a_request_that_reaches_a_standby_is_retryable() {
     .await;
     let error = a.holder(&"k".into()).await.expect_err("a standby");
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error:?}");
-    assert!(with_causes(&error).contains("0A000"), "{error:?}");
+    assert!(with_causes(&error).contains("standby"), "{error:?}");
 }

@@ -156,19 +156,6 @@ async fn switching_to_a_server_with_its_own_schema_starts_a_quarantine() {
     quarantine(&locks(PostgresConfig::new(former.url())).await).await;
 }
 
-/// I5, P21: a version 2 client's probe also detects replaced data.
-#[tokio::test]
-async fn a_version_2_client_detects_replaced_data() {
-    let Some(store) = Store::shared().await else {
-        return;
-    };
-    let locks = store.locks().await;
-    store.run("select {schema}.log_position(0, '')").await;
-    granted(&locks, &claim("k", "a")).await;
-    store.run("select {schema}.log_position(0, '1/00000001/2/other')").await;
-    quarantine(&locks).await;
-}
-
 /// I1: a copy made by `create database … template` has the same cluster, WAL and table OIDs. It is
 /// quarantined if it takes the original's name, but not if it is cloned under a new one.
 #[tokio::test]

@@ -8,8 +8,8 @@ use coordinator_core::{
     Acquisition, Claim, FeedEvent, FencingToken, Frame, Instance, Renewal, Start, Topic,
     with_causes,
 };
-use coordinator_harness::{Direction, Mode, PgBouncer, Pooling, Proxy};
-use coordinator_integration::postgres::client;
+use coordinator_harness::{Direction, Mode, PgBouncer, Pooling, Proxy, with_crash_detection};
+use coordinator_integration::postgres::{client, until_terminations_are_known};
 use coordinator_postgres::{Credentials, Cursors, PostgresConfig, Spill};
 use futures_util::FutureExt as _;
 use tokio::sync::watch;
@@ -49,9 +49,8 @@ async fn until_renewed(locks: &Locks, held: &Claim, token: FencingToken) -> Stri
 /// crash is still detected.
 #[tokio::test]
 async fn silent_sessions_are_replaced_without_a_pause_or_a_takeover() {
-    let Some(store) = Store::shared().await else {
-        return;
-    };
+    let Some(schema) = with_crash_detection() else { return };
+    let store = Store::of(schema).await;
     let (proxy, config) = through_proxy(&store, store.schema.url()).await;
     let (a, b) = (locks(config.direct(true)).await, store.locks().await);
     let held = claim("k", "a");
@@ -73,6 +72,7 @@ async fn silent_sessions_are_replaced_without_a_pause_or_a_takeover() {
     let refused = b.acquire(&wanted).await;
     assert!(matches!(refused, Ok(Acquisition::HeldBy(_))), "{refused:?}");
 
+    until_terminations_are_known(&store.client, store.schema.name()).await;
     drop(a);
     let dead = store.sql("select from {schema}.process where dead");
     until_rows(&store.client, &dead, 1).await;

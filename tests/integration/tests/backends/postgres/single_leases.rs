@@ -20,7 +20,7 @@ const TOKEN: i64 = 8_000_000_000_000;
 static HELD: LazyLock<String> = LazyLock::new(|| {
     format!(
         "delete from row_lease; delete from fence; delete from closing; delete from lease_waiter;
-        delete from process; delete from deleted_token; delete from beat;
+        delete from process; delete from deleted_token;
         update identity set since = '2000-01-01';
         insert into row_lease (id, key, owner, instance, attempt, token, expires_at, memory)
             values ({ID}, 'key', 'holder', {HOLDER}, 1, {TOKEN}, now() + interval '1 hour', '');
@@ -71,7 +71,6 @@ fn step(name: &str) -> String {
                 .into()
         }
         "unproven" => "update fence set session_identity = 'unproven'".into(),
-        "version 1" => "update fence set path = 'advisory', ttl = 86400000".into(),
         "queued" => waiter("claimer", 2, "null"),
         "other queued" => waiter("other", 1, "null"),
         "sibling called" => waiter("claimer", 3, "'infinity'"),
@@ -81,7 +80,7 @@ fn step(name: &str) -> String {
         "locked lease" => "select from row_lease for update".into(),
         "locked by waiter" => "select from row_lease for key share".into(),
         "locked fence" => "select from fence for share".into(),
-        "locked by version 1" => "select pg_advisory_xact_lock(hashtext(current_schema))".into(),
+        "locked name" => "select pg_advisory_xact_lock(hashtext(current_schema))".into(),
         _ => panic!("unknown step `{name}`"),
     }
 }
@@ -106,17 +105,15 @@ const CASES: &[(&str, &str, &str)] = &[
     ("released, higher fence", "granted", "not_held"),
     ("released, last token", "numbers", "not_held"),
     ("released, no fence", "granted", "not_held"),
-    ("released, version 1", "held", "not_held"),
     ("released, locked lease", "busy", "busy"),
     ("released, locked by waiter", "busy", "busy"),
     ("released, locked fence", "announced", "not_held"),
-    ("released, locked by version 1", "busy", "not_held"),
+    ("released, locked name", "granted", "not_held"),
     ("released, reserved, queued, other queued", "granted", "not_held"),
     ("released, reserved, sibling called", "kept", "not_held"),
     ("released, reserved for other", "kept", "not_held"),
     ("released, reserved for other, reservation over", "granted", "not_held"),
     ("released, reserved for other, locked fence", "kept", "not_held"),
-    ("released, reserved for other, version 1", "held", "not_held"),
     ("released, reserved for other, other key", "taken", "not_held"),
     ("released, reserved for other, same process, same attempt", "was_released", "not_held"),
     ("released, reserved, locked lease", "busy", "busy"),
@@ -127,10 +124,9 @@ const CASES: &[(&str, &str, &str)] = &[
     ("dead, locked fence", "announced", "released"),
     ("same process, dead", "held", "not_held"),
     ("no lease", "granted", "not_held"),
-    ("no lease, version 1", "held", "not_held"),
     ("no lease, no fence, deleted", "granted", "not_held"),
     ("no lease, no fence, announced", "granted", "not_held"),
-    ("no lease, no fence, locked by version 1", "busy", "not_held"),
+    ("no lease, no fence, locked name", "busy", "not_held"),
 ];
 
 /// A migrated schema with no backend running, and a second session for holding locks.
@@ -179,15 +175,15 @@ impl Fixture {
     }
 }
 
-/// P25, W4, F2, P20, P21.
+/// P25, W4, F2, P20.
 #[tokio::test]
 async fn a_single_acquisition_matches_a_batch_of_one() {
     let Some(fixture) = Fixture::start().await else {
         return;
     };
-    let old_lock = "hashtext(current_schema)::bigint";
+    let name_lock = "hashtext(current_schema)::bigint";
     let lease =
-        [ID, "'key'", "'claimer'", CLAIMER, "2::bigint", "3600000000", "null::bigint", old_lock];
+        [ID, "'key'", "'claimer'", CLAIMER, "2::bigint", "3600000000", "null::bigint", name_lock];
     let (one, arrays) = (lease.join(", "), lease.map(|it| format!("array[{it}]")).join(", "));
     let select =
         "select concat_ws(' ', verdict, token, owner, instance, free_in > 0, quarantine > 0) from";

@@ -9,7 +9,7 @@ use coordinator_core::{
 };
 use coordinator_harness::{Schema, fresh_schema};
 use coordinator_integration::postgres::{client, with_tables_locked};
-use coordinator_postgres::{PostgresBackend, PostgresConfig};
+use coordinator_postgres::{PostgresBackend, PostgresConfig, migration_sql};
 use tokio_postgres::Client;
 use tokio_postgres::types::FromSql;
 use xxhash_rust::xxh3::xxh3_128;
@@ -41,6 +41,11 @@ impl Store {
     /// Connects a new lock backend, which simulates a separate process.
     pub(crate) async fn locks(&self) -> Locks {
         locks(self.config()).await
+    }
+
+    /// Creates or upgrades the schema without starting a backend.
+    pub(crate) async fn install(&self) {
+        self.run(&migration_sql(&self.config()).expect("a valid configuration")).await;
     }
 
     /// Replaces `{schema}` with the schema's name.

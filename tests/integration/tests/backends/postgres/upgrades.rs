@@ -8,7 +8,7 @@ use coordinator_core::{
     MemberId, PlannerFence, Position, Release, Renewal, Save, ShardId, Start, Swap, Swapped, Topic,
 };
 use coordinator_harness::{Schema, fresh_schema};
-use coordinator_postgres::{Cursors, Leases, PostgresBackend, PostgresConfig, Probe, Spill};
+use coordinator_postgres::{Cursors, PostgresBackend, PostgresConfig, Probe, Spill};
 use tokio::time::timeout;
 
 use crate::postgres::waits::{LONG, LONG_TTL};
@@ -33,10 +33,9 @@ const NEWER: &str = "do $do$ declare one text; begin
         select max(version) + 1, 'a newer build' from {schema}.history;";
 
 /// Starts one backend for each bus mode.
-async fn processes(schema: &Schema, leases: Leases, migrate: bool) -> Vec<Backend> {
+async fn processes(schema: &Schema, migrate: bool) -> Vec<Backend> {
     let config = PostgresConfig::new(schema.url())
         .schema(schema.name())
-        .leases(leases)
         .trust_empty_store(true)
         .migrate(migrate);
     let configs = [
@@ -148,9 +147,10 @@ async fn message(bus: &Arc<dyn ClusterBus>, name: &str) {
 
 /// Checks that running processes and their cached plans keep working, and that new processes start
 /// with `migrate` on or off.
-async fn check_newer_schema(leases: Leases) {
+#[tokio::test]
+async fn this_build_works_with_a_newer_schema() {
     let Some(schema) = fresh_schema() else { return };
-    let before = processes(&schema, leases, true).await;
+    let before = processes(&schema, true).await;
     for (number, backend) in before.iter().enumerate() {
         use_all(backend, &format!("before {number}")).await;
     }
@@ -164,7 +164,7 @@ async fn check_newer_schema(leases: Leases) {
         use_all(backend, &format!("beside {number}")).await;
     }
     for migrate in [true, false] {
-        let after = processes(&schema, leases, migrate).await;
+        let after = processes(&schema, migrate).await;
         for (number, backend) in after.iter().enumerate() {
             use_all(backend, &format!("after {number} {migrate}")).await;
         }
@@ -175,14 +175,4 @@ async fn check_newer_schema(leases: Leases) {
     let versions = format!("select max(version) from {}.history", schema.name());
     let newest = other.query_one(&versions, &[]).await.expect("query failed");
     assert_eq!(newest.get::<_, i32>(0), Probe::SCHEMA_VERSION + 1);
-}
-
-#[tokio::test]
-async fn this_build_works_with_a_newer_schema() {
-    check_newer_schema(Leases::Advisory).await;
-}
-
-#[tokio::test]
-async fn this_build_works_with_a_newer_row_lease_schema() {
-    check_newer_schema(Leases::Row).await;
 }

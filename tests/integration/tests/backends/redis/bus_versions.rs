@@ -1,7 +1,7 @@
 //! Two versions read each other's messages and cursors (U20).
 //!
-//! `COORDINATOR_TEST_OLD_NODE` names the other version's `test-node`. Otherwise, both sides run this
-//! version.
+//! `COORDINATOR_TEST_OLD_NODE` names the other version's `test-node`. `cargo xtask beside` builds it
+//! for the last release. Otherwise, both sides run this version.
 
 use std::env;
 use std::process::Command;

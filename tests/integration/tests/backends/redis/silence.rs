@@ -18,7 +18,7 @@ use crate::redis::{FAR, LONG};
 async fn connect(client: Change, url: &str, namespace: &str) -> Locks {
     let config = RedisConfig::new(url).namespace(namespace).max_ttl(FAR);
     let config = config.connect_timeout(FAR).response_timeout(FAR);
-    locks(client(config.trust_empty_store(true))).await
+    locks(client(config.trust_empty_store(true).accept_split_brain(true))).await
 }
 
 /// Silences the proxies, and checks that a holder can renew and a waiter is still notified.

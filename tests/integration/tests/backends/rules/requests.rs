@@ -13,11 +13,10 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use coordinator_core::rules::{
     AssignmentRecord, CheckpointRecord, GroupRecord, LeaseRecord, Refusal, RequestContext,
 };
-use coordinator_core::trust::MIN_TTL;
 use coordinator_core::{
     Acquisition, Backend, Checkpoint, Claim, ClaimId, Epoch, ErrorKind, FencingToken, Group,
     Heartbeat, HeartbeatOutcome, Holder, Incarnation, Instance, Join, Joined, KeyspaceReport,
-    Member, MemberLife, MemberState, Moment, Position, Profile, Renewal, ShardId, Swap,
+    MIN_TTL, Member, MemberLife, MemberState, Moment, Position, Profile, Renewal, ShardId, Swap,
 };
 use futures_util::future::join_all;
 use rand::rngs::StdRng;

@@ -20,7 +20,7 @@ pub(crate) struct Store {
 }
 
 enum Data {
-    Postgres(Client, Schema),
+    Postgres(Box<Client>, Schema),
     Redis(Space),
 }
 
@@ -31,7 +31,7 @@ impl Store {
         let client = client(schema.url()).await;
         let use_schema = format!("set search_path = {}", schema.name());
         client.batch_execute(&use_schema).await.unwrap();
-        let data = Data::Postgres(client, schema);
+        let data = Data::Postgres(Box::new(client), schema);
         Some(Self { backend, data })
     }
 

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::kit::{LONG, LONG_TTL, Sandbox, Store as _, Tested, ms};
 
 /// Q1, Q2, Q5, Q6, Q8. Each holder also takes a local lock, which fails if two holders overlap. One
-/// node reads and acquires the slots one at a time, as version 0.1.2 does.
+/// node reads and acquires the slots one at a time, as with a backend that has no batches.
 #[tokio::test]
 async fn conflicting_holders_never_overlap() -> Tested {
     for sandbox in Sandbox::each_kind_of_lease() {

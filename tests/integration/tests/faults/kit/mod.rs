@@ -36,7 +36,7 @@ pub(crate) const LONG: Duration = Duration::from_secs(30);
 
 /// The longest TTL that a node accepts, for leases and members that must not expire. It is at least
 /// [`LONG`], so a wait started before the grant times out before the lease expires.
-pub(crate) const LONG_TTL: Duration = coordinator_core::trust::MAX_TTL;
+pub(crate) const LONG_TTL: Duration = coordinator_core::MAX_TTL;
 const _: () = assert!(LONG.as_millis() <= LONG_TTL.as_millis());
 
 pub(crate) fn ms(milliseconds: u64) -> Duration {

@@ -11,7 +11,7 @@ use tokio_postgres::{Client, NoTls};
 
 pub(crate) use coordinator_harness::Warnings;
 pub(crate) use coordinator_postgres::{ConnectError, PostgresConfig as Config};
-pub(crate) use fixtures::migration_up_to;
+pub(crate) use fixtures::released_schema;
 pub(crate) use projection::Projection;
 pub(crate) use sessions::Sessions;
 

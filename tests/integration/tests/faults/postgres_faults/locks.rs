@@ -17,7 +17,7 @@ use crate::postgres_faults::kit::{
 /// at every isolation level.
 #[tokio::test]
 async fn l5_a_takeover_waits_for_the_open_transaction_and_rejects_later_ones() -> Tested {
-    let Some(sandbox) = Sandbox::shared() else {
+    let Some(sandbox) = Sandbox::shared().filter(Sandbox::sees_deaths) else {
         return Ok(());
     };
     // Treat the connection as direct because the proxy only closes connections when the test tells

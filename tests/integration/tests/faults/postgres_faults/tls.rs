@@ -140,7 +140,7 @@ async fn a_system_ca_is_trusted_only_for_the_name_in_the_certificate() -> Tested
 /// it as a server certificate.
 #[tokio::test]
 async fn a_self_signed_ca_certificate_works_unverified_or_as_its_own_root() -> Tested {
-    let (authority, other) = (Authority::new("ours")?, Authority::new("other")?);
+    let (authority, other) = (Authority::new("localhost")?, Authority::new("other")?);
     let Some(server) = server((authority.ca().to_owned(), authority.key()?)).await? else {
         return Ok(());
     };
@@ -155,5 +155,8 @@ async fn a_self_signed_ca_certificate_works_unverified_or_as_its_own_root() -> T
         assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
         assert!(text.contains("`sslrootcert`"), "{text}");
     }
+    let pinned = format!("sslmode=verify-full&sslrootcert={}", authority.ca().display());
+    let (_, text) = refusal(url(&server, "127.0.0.1", &pinned)).await;
+    assert!(text.contains("a host that the certificate names"), "{text}");
     Ok(())
 }

@@ -23,6 +23,7 @@ async fn dead_host() -> Tested<Fake> {
 async fn connect(server: &Redis, url: &str) -> Tested<Arc<dyn LockBackend>> {
     let config = RedisConfig::from_url(&Sandbox::on(wanted_client(), server).at(url))?;
     let config = config.connect_timeout(LONG * 100).response_timeout(LONG * 100);
+    let config = config.accept_split_brain(true);
     let backend = Backend::from(timeout(LONG, RedisBackend::connect(config)).await??);
     Ok(backend.locks.expect("locks"))
 }

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
 use coordinator_servers::Folder;
 use rcgen::{
-    BasicConstraints, CertificateParams, IsCa, KeyPair, PublicKeyData as _, SigningKey as _,
-    date_time_ymd,
+    BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, PublicKeyData as _,
+    SigningKey as _, date_time_ymd,
 };
 use tokio::time::timeout;
 
@@ -20,6 +20,7 @@ fn self_signed(files: &Folder, names: &[&str], last_year: i32) -> Tested<(PathBu
     let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
     let (mut wanted, key) = (CertificateParams::new(names)?, KeyPair::generate()?);
     wanted.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    wanted.distinguished_name.push(DnType::CommonName, "127.0.0.1");
     wanted.not_after = date_time_ymd(last_year, 1, 1);
     let certificate = files.write("own.pem", &wanted.self_signed(&key)?.pem(), None)?;
     Ok((certificate, files.write("own.key", &key.serialize_pem(), None)?))
@@ -110,7 +111,7 @@ async fn an_x509_v1_certificate_works_for_the_server_and_the_client() -> Tested 
 /// Encodes a self-signed v1 certificate, which rcgen can't issue.
 fn version_1(files: &Folder) -> Tested<(PathBuf, PathBuf)> {
     const ECDSA_WITH_SHA256: &[u8] = b"\x30\x0a\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x02";
-    const COMMON_NAME: &[u8] = b"\x30\x0d\x31\x0b\x30\x09\x06\x03\x55\x04\x03\x0c\x02v1";
+    const COMMON_NAME: &[u8] = b"\x30\x14\x31\x12\x30\x10\x06\x03\x55\x04\x03\x0c\x09127.0.0.1";
     const VALIDITY: &[u8] = b"\x30\x20\x17\x0d200101000000Z\x18\x0f22000101000000Z";
     let element = |tag: u8, parts: &[&[u8]]| {
         let content = parts.concat();

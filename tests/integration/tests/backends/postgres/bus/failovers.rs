@@ -133,17 +133,7 @@ impl Subscriber {
         // Meanwhile, the other feeds find their positions. A new feed starts after B, as usual.
         let mut newcomer = self.subscribe(&[wire(self.cases[0].topic)], Start::Now).await;
         newcomer.assert_silent(Duration::from_millis(200)).await;
-        let xid = open.query_one("select pg_current_xact_id()::text", &[]).await.unwrap();
-        let released_rewind = self.kit.sql(
-            "select from {schema}.log_rewind(array(select {schema}.log_topics()), \
-                (select floor(extract(epoch from min(at)) * 1000)::bigint from {schema}.log \
-                    where payload = 'B')) where xid::xid8 <= $1::text::xid8",
-        );
-        let is_before_a = admin.execute(&released_rewind, &[&xid.get::<_, &str>(0)]).await;
         let mut failures = Vec::new();
-        if is_before_a.unwrap() != 1 {
-            failures.push("an older version would skip A".to_owned());
-        }
         self.run(&open, "commit").await;
         self.publish_to_all(admin, "C").await;
 

@@ -16,6 +16,8 @@ use super::kit::{Kit, MODES, bus_of, subscribe, text};
 use crate::postgres::waits::{LONG, until, with_time_stopped};
 
 const TOPICS: usize = 40;
+/// Each feed with a held-back row reads about ten times before it leaves the wait to the poll.
+const HELD_BACK_TOPICS: usize = 8;
 
 /// Stores a message on each of the first `count` topics.
 fn store(count: usize, payload: &str) -> String {
@@ -97,7 +99,7 @@ async fn only_changed_topics_are_read(cursors: Cursors, is_pooled: bool) {
         let long = kit.client().await;
         long.batch_execute("begin; select pg_current_xact_id()").await.unwrap();
         let before = reads();
-        run(&store(TOPICS, "held back")).await;
+        run(&store(HELD_BACK_TOPICS, "held back")).await;
         until("the feeds stop reading", async || {
             let earlier = reads();
             until_polled(3).await;
@@ -105,7 +107,7 @@ async fn only_changed_topics_are_read(cursors: Cursors, is_pooled: bool) {
         })
         .await;
         long.batch_execute("commit").await.unwrap();
-        for _ in 0..TOPICS {
+        for _ in 0..HELD_BACK_TOPICS {
             assert!(matches!(next().await, (_, FeedEvent::Frame { .. })));
         }
     }

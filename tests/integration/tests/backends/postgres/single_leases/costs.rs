@@ -84,7 +84,7 @@ async fn single_requests_have_a_fixed_cost() {
         true) from coordinator.row_lease";
     let (reserved, denied_by_reservation) = measure(&server, server.batch_execute(third)).await;
     reserved.expect("cannot acquire");
-    assert_eq!(denied_by_reservation, single(4, 0));
+    assert_eq!(denied_by_reservation, single(3, 0));
     let (_, handoff_grant) = measure(&server, granted(&locks, &second)).await;
 
     // Use an instance that the backend doesn't know, so that its liveness reports can't revive it.
@@ -103,7 +103,7 @@ async fn single_requests_have_a_fixed_cost() {
             single(6, 2),
             single(4, 1),
             single(2, 0),
-            single(10, 3),
+            single(7, 2),
             single(8, 3),
             single(10, 2)
         ]

@@ -81,7 +81,7 @@ async fn a_wrong_url_scheme_and_a_zero_max_ttl_are_rejected() -> Tested {
 /// `openssl req -x509` creates a self-signed CA certificate, which a server may present as its own.
 #[tokio::test]
 async fn a_trusted_ca_certificate_is_accepted_as_the_servers_own() -> Tested {
-    let authority = Authority::new("ours")?;
+    let authority = Authority::new("localhost")?;
     let Some((_server, urls)) = Sandbox::presenting(&authority).await? else {
         return Ok(());
     };

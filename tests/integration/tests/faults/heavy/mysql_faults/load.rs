@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use coordinator_core::trust::DEFAULT_TTL;
+use coordinator_core::DEFAULT_TTL;
 use coordinator_harness::{Direction, Mode, Proxy, skip};
 use coordinator_node::Node;
 use coordinator_servers::MySql;

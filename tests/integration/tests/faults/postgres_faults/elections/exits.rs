@@ -28,13 +28,13 @@ async fn e3_resigning_notifies_the_successor_even_with_an_exhausted_pool() -> Te
     lead_in_turn(&sandbox, &node("a").await?, &node("b").await?).await
 }
 
-/// E4: with `leases=row`, successors wait out a dead leader's TTL.
+/// E4: with `takeover=wait-out`, successors wait out a dead leader's TTL.
 #[tokio::test]
-async fn e4_with_row_leases_a_killed_leader_is_replaced_after_its_ttl() -> Tested {
+async fn e4_with_wait_out_a_killed_leader_is_replaced_after_its_ttl() -> Tested {
     let Some(sandbox) = Sandbox::shared() else {
         return Ok(());
     };
-    let sandbox = sandbox.leases("row");
+    let sandbox = sandbox.with("takeover", "wait-out");
     let mut members = campaigning(&sandbox, &["m0", "m1"]).await?;
     let mut dead = Vec::new();
     for number in 2..7 {
@@ -44,7 +44,7 @@ async fn e4_with_row_leases_a_killed_leader_is_replaced_after_its_ttl() -> Teste
         dead.push(killed);
         let (_, leads) = until_one_leads(&mut members, at).await?;
         let took = leads.saturating_sub(at);
-        println!("E4 takeover after kill -9 with row leases: {took:?}");
+        println!("E4 takeover after kill -9 with takeover=wait-out: {took:?}");
 
         let name = format!("m{number}");
         members.push(Member::start(&name, &sandbox.url(), TTL, &[LEAD])?);

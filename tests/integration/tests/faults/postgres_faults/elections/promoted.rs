@@ -12,13 +12,13 @@ use crate::postgres_faults::kit::{
 /// and tokens keep increasing.
 #[tokio::test]
 async fn e20_a_lagging_standby_is_quarantined_after_promotion() -> Tested {
-    for leases in ["advisory", "row"] {
+    for direct in ["true", "false"] {
         let Some(primary) = Postgres::start(&[]).await? else {
             return Ok(());
         };
         let stream = Proxy::to(primary.address())?;
         let standby = Postgres::standby_of(&primary, stream.port(), &[]).await?;
-        let sandbox = Sandbox::on(&primary).leases(leases).with("max_ttl_seconds", "4");
+        let sandbox = Sandbox::on(&primary).with("direct", direct).with("max_ttl_seconds", "4");
         let both = format!(
             "postgres://postgres@127.0.0.1:{},127.0.0.1:{}/postgres",
             primary.port(),
@@ -44,7 +44,7 @@ async fn e20_a_lagging_standby_is_quarantined_after_promotion() -> Tested {
         // stay on the first host until it crashes.
         standby.promote().await?;
         primary.crash().await?;
-        let elected = if leases == "row" {
+        let elected = if direct == "false" {
             // The leader keeps leading because it still trusts its lease and the store has no later
             // grant (I6).
             members[1].listen(ms(5_000)).await;
@@ -79,14 +79,14 @@ async fn e20_a_lagging_standby_is_quarantined_after_promotion() -> Tested {
 /// leader stops before a new one is elected.
 #[tokio::test]
 async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Tested {
-    for leases in ["advisory", "row"] {
+    for takeover in ["evidence", "wait-out"] {
         let Some(primary) = Postgres::start(&[]).await? else {
             return Ok(());
         };
         let stream = Proxy::to(primary.address())?;
         let standby = Postgres::standby_of(&primary, stream.port(), &[]).await?;
         primary.make_standby_synchronous().await.map_err(anyhow::Error::from_boxed)?;
-        let sandbox = Sandbox::on(&primary).leases(leases).with("max_ttl_seconds", "2");
+        let sandbox = Sandbox::on(&primary).with("takeover", takeover).with("max_ttl_seconds", "2");
         let mut a = candidate("a", &sandbox.url(), KEPT_TTL)?;
         a.until("elected x").await?;
         // While the standby is connected, renewals succeed.
@@ -99,7 +99,7 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
         let partitioned_at = now();
         let lost = a.until("lost x").await?;
         println!(
-            "I8 time from partition to lease loss, {leases}: {:?}",
+            "I8 time from partition to lease loss, {takeover}: {:?}",
             lost.at.saturating_sub(partitioned_at)
         );
 

@@ -14,11 +14,11 @@ use crate::postgres_faults::kit::{
 /// rollback, so terms don't overlap.
 #[tokio::test]
 async fn i2_an_older_copy_of_the_data_is_quarantined() -> Tested {
-    for leases in ["advisory", "row"] {
+    for takeover in ["evidence", "wait-out"] {
         let Some(server) = Postgres::start(&[]).await? else {
             return Ok(());
         };
-        let sandbox = Sandbox::on(&server).leases(leases).with("max_ttl_seconds", "4");
+        let sandbox = Sandbox::on(&server).with("takeover", takeover).with("max_ttl_seconds", "4");
         let start = |name: &str| Member::start(name, &sandbox.url(), TTL * 3, &["lead x ttl=3000"]);
         let mut members = vec![start("a")?];
         members[0].until("elected x").await?;

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use coordinator_harness::Proxy;
 use coordinator_harness::process::now;
+use coordinator_integration::postgres::until_terminations_are_known;
 
 use super::TTL;
 use crate::postgres_faults::kit::{
     Hold, LONG_TTL, Member, Sandbox, Sessions, Store as _, Tested, before_expiry, holds,
-    longest_overlap, one_at_a_time, until_holds,
+    longest_overlap, one_at_a_time,
 };
 
 /// Starts a member that campaigns for `x`, and reports its activity every millisecond.
@@ -21,7 +22,7 @@ fn start(name: &str, url: &str, ttl: Duration) -> Tested<Member> {
 /// The leader never pauses, and when it is finally killed, its successor is notified.
 #[tokio::test]
 async fn e6_a_leader_survives_single_session_losses_and_a_later_crash_is_detected() -> Tested {
-    let Some(sandbox) = Sandbox::shared() else {
+    let Some(sandbox) = Sandbox::shared().filter(Sandbox::sees_deaths) else {
         return Ok(());
     };
     let sandbox = sandbox.with_long_ttl();
@@ -41,6 +42,7 @@ async fn e6_a_leader_survives_single_session_losses_and_a_later_crash_is_detecte
     for ending in ["lost x", "paused x"] {
         assert_eq!(members[0].count(ending).await, 0, "{ending}");
     }
+    until_terminations_are_known(&sessions.client, sandbox.name()).await;
     let killed = members[0].kill()?;
     let elected = members[1].until("elected x").await?;
     let took = elected.at.saturating_sub(killed);
@@ -51,11 +53,11 @@ async fn e6_a_leader_survives_single_session_losses_and_a_later_crash_is_detecte
     Ok(())
 }
 
-/// E6, P17: a leader that loses all its sessions and can't reconnect is replaced exactly once. The
+/// E6, P17: a leader whose connections are reset and can't reconnect is replaced exactly once. The
 /// terms overlap only until the old leader notices the disconnect.
 #[tokio::test]
 async fn e6_a_leader_that_is_declared_dead_is_replaced_once() -> Tested {
-    let Some(sandbox) = Sandbox::shared() else {
+    let Some(sandbox) = Sandbox::shared().filter(Sandbox::sees_deaths) else {
         return Ok(());
     };
     // Treat the connection as direct because the proxy only closes connections when the test tells
@@ -75,14 +77,11 @@ async fn e6_a_leader_that_is_declared_dead_is_replaced_once() -> Tested {
     for round in 0..10 {
         let (leader, other) = (round % 2, 1 - round % 2);
         sandbox.until_waiting(1).await?;
-        let [control, _] = sessions.proof(&members[leader].name).await?;
+        sessions.proof(&members[leader].name).await?;
+        until_terminations_are_known(&sessions.client, sandbox.name()).await;
         proxies[leader].refuse().await?;
-        let mut all = sessions.all(&members[leader].name).await?;
-        // Terminate the control session first. Otherwise the leader could use it to withdraw its
-        // liveness proof (P14), and wouldn't be declared dead.
-        all.sort_by_key(|pid| *pid != control);
         let ended = now();
-        sessions.terminate(&all).await?;
+        proxies[leader].reset_all().await;
         let elected = members[other].until("elected x").await?;
         took.push(elected.at.saturating_sub(ended));
         // The leader can't reach the server yet, so the pause must come from losing its sessions.
@@ -96,83 +95,54 @@ async fn e6_a_leader_that_is_declared_dead_is_replaced_once() -> Tested {
     }
     let all = holds(&mut members, "x").await;
     println!(
-        "E6 takeover after terminating all sessions: p50 {:?}, worst of ten {:?}",
+        "E6 takeover after resetting all connections: p50 {:?}, worst of ten {:?}",
         took[5], took[9]
     );
     before_expiry(&all);
     let resumed = all.iter().flat_map(Hold::paused_for).count();
     assert_eq!(resumed, 0, "a deposed leader acted again: {all:#?}");
     assert_eq!(all.len(), 11);
-    all_superseded(&all, "without reconnecting");
+    all_superseded(&all);
     Ok(())
 }
 
-/// E6, P17: a running leader loses all its sessions but can reconnect. With `WaitOut`, it renews in
-/// time and keeps leading. By default, it pauses until it finds out who the leader is.
+/// E6, P32: an administrator repeatedly terminates all of a running leader's sessions. The leader
+/// pauses until it has reconnected, and no other member is elected.
 #[tokio::test]
-async fn e6_a_running_leader_handles_losing_all_its_sessions() -> Tested {
-    for policy in ["wait-out", "evidence"] {
-        let Some(sandbox) = Sandbox::shared() else {
-            return Ok(());
-        };
-        let sandbox = sandbox.with("takeover", policy).with_long_ttl();
-        let mut members = vec![start("a", &sandbox.url(), LONG_TTL)?];
-        members[0].until("elected x").await?;
-        members.push(start("b", &sandbox.url(), LONG_TTL)?);
-        let sessions = Sessions::of(&sandbox).await?;
-        for _ in 0..10 {
-            sandbox.until_waiting(1).await?;
-            let leader = usize::from(sessions.holder().await? == members[1].name);
-            let (first, second) = members.split_at_mut(1);
-            let (old, other) = match leader {
-                0 => (&mut first[0], &mut second[0]),
-                _ => (&mut second[0], &mut first[0]),
-            };
-            sessions.proof(&old.name).await?;
-            let all = sessions.all(&old.name).await?;
-            assert!(all.len() >= 2, "{all:?}");
-            sessions.terminate(&all).await?;
-            sessions.proof_without(&old.name, &all).await?;
-            let back = now();
-            let leads_on = async {
-                while old.until("acts x").await?.at < back {}
-                Tested::Ok(())
-            };
-            tokio::select! {
-                elected = other.until("elected x") => drop(elected?),
-                leads_on = leads_on => leads_on?,
-            }
-        }
-        let one_left = |all: &[Hold]| all.iter().filter(|hold| hold.lost.is_none()).count() == 1;
-        let all = until_holds(&mut members, "x", one_left).await?;
-        let pauses: Vec<_> = all.iter().flat_map(Hold::paused_for).collect();
-        println!(
-            "E6 terminated a running leader's sessions ten times, {policy}: {} takeovers, {} \
-             pauses, longest {:?}",
-            all.len() - 1,
-            pauses.len(),
-            pauses.iter().max()
-        );
-        // Not every round has an effect, because the leader may withdraw its proof between the two
-        // terminations (P14).
-        assert!(!pauses.is_empty() || all.len() > 1);
-        if policy == "wait-out" {
-            assert_eq!(all.len(), 1, "the leader should renew in time");
-        }
-        all_superseded(&all, policy);
+async fn e6_a_leader_whose_sessions_are_terminated_keeps_leading() -> Tested {
+    let Some(sandbox) = Sandbox::shared() else {
+        return Ok(());
+    };
+    let sandbox = sandbox.with_long_ttl();
+    let mut members = vec![start("a", &sandbox.url(), LONG_TTL)?];
+    members[0].until("elected x").await?;
+    members.push(start("b", &sandbox.url(), LONG_TTL)?);
+    let sessions = Sessions::of(&sandbox).await?;
+    for _ in 0..10 {
+        sandbox.until_waiting(1).await?;
+        sessions.proof("a").await?;
+        sessions.until_watched(&["a"]).await?;
+        let all = sessions.all("a").await?;
+        sessions.terminate(&all).await?;
+        sessions.proof_without("a", &all).await?;
+        let back = now();
+        while members[0].until("acts x").await?.at < back {}
+        assert_eq!(sessions.holder().await?, "a");
     }
+    assert_eq!(members[0].count("lost x").await, 0);
+    assert_eq!(members[1].count("elected x").await, 0);
     Ok(())
 }
 
 /// Asserts that each deposed leader learned of the takeover before its trust window ended, and that
 /// tokens increase. Prints the overlap, which depends on scheduling.
-fn all_superseded(holds: &[Hold], how: &str) {
+fn all_superseded(holds: &[Hold]) {
     let pairs = holds.windows(2);
     let mut all: Vec<_> = pairs.map(|pair| pair[0].overlap(&pair[1])).collect();
     all.sort();
     let middle = all.get(all.len() / 2).copied().unwrap_or_default();
     let worst = longest_overlap(holds);
-    println!("E6 overlap after terminating all sessions, {how}: p50 {middle:?}, worst {worst:?}");
+    println!("E6 overlap after resetting all connections: p50 {middle:?}, worst {worst:?}");
     let mut causes = holds.iter().filter_map(|hold| hold.lost.as_deref());
     assert!(causes.all(|cause| cause == "superseded"), "{holds:#?}");
     let rise = holds.windows(2).all(|pair| pair[0].token < pair[1].token);

@@ -2,13 +2,14 @@
 
 use coordinator_harness::{Schema, fresh_schema};
 use coordinator_node::{ElectionConfig, LockConfig, Node, Topic};
+use coordinator_postgres::__private::allow_shared_schema;
 use coordinator_postgres::{
     ConnectError, Fence as _, PostgresBackend, Spill, migration_sql, role_sql,
 };
 use tokio::time::timeout;
 
 use super::{SECRET, refusal};
-use crate::postgres_faults::kit::{LONG, Tested, connect, migration_up_to};
+use crate::postgres_faults::kit::{LONG, Tested, connect, released_schema};
 
 const NEWS: Topic<String> = Topic::new("news");
 
@@ -61,13 +62,13 @@ async fn a_denied_schema_creation_reports_the_missing_privilege() -> Tested {
 /// granting privileges.
 #[tokio::test]
 async fn a_denied_upgrade_suggests_running_as_the_owner() -> Tested {
-    for version in [1, 2] {
+    for version in [1, 7] {
         let Some(guest) = Guest::new().await? else {
             return Ok(());
         };
         let owner = connect(guest.schema.url()).await?;
         for statements in
-            [migration_up_to(&guest.config(), version), role_sql(&guest.config(), &guest.role)?]
+            [released_schema(guest.schema.name(), version), role_sql(&guest.config(), &guest.role)?]
         {
             owner.batch_execute(&statements).await?;
         }
@@ -136,7 +137,7 @@ async fn role_sql_grants_everything_a_node_needs() -> Tested {
 async fn a_conflicting_table_is_reported_and_left_alone() -> Tested {
     for (made, named) in [
         ("create table {schema}.fence (a int)", "fence"),
-        ("create table {schema}.history (a int)", "version"),
+        ("create table {schema}.history as select 99 as version", "history"),
     ] {
         let Some(schema) = fresh_schema() else {
             return Ok(());
@@ -145,7 +146,7 @@ async fn a_conflicting_table_is_reported_and_left_alone() -> Tested {
         let made = format!("create schema {{schema}}; {made}").replace("{schema}", schema.name());
         other.batch_execute(&made).await?;
         let config = coordinator_postgres::PostgresConfig::new(schema.url()).schema(schema.name());
-        let (error, text) = refusal(config).await;
+        let (error, text) = refusal(allow_shared_schema(config)).await;
         assert!(matches!(error, ConnectError::ForeignObjects { .. }), "{error:?}");
         assert!(text.contains(named) && text.contains("use another schema"), "{text}");
         // The failed migration left nothing behind.

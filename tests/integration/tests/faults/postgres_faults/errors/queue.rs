@@ -115,13 +115,13 @@ impl Full {
 /// with a suggested fix until the queue drains.
 #[tokio::test]
 async fn a_full_notification_queue_only_fails_best_effort_messages() -> Tested {
-    for (spill, leases) in [("overflow", "advisory"), ("always", "row")] {
+    for (spill, takeover) in [("overflow", "evidence"), ("always", "wait-out")] {
         let Some(full) = Full::start().await? else {
             return Ok(());
         };
         let sandbox = Sandbox::on(&full.server)
             .with("spill", spill)
-            .leases(leases)
+            .with("takeover", takeover)
             .with("max_ttl_seconds", "2");
         let works = ["lead x ttl=1000", "shards k 6"];
         let start = |name: &str| Member::start(name, &sandbox.url(), ms(1_000), &works);

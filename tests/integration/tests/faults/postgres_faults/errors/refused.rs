@@ -113,8 +113,8 @@ async fn a_bad_schema_name_and_a_bad_parameter_are_rejected() -> Tested {
     let (error, text) = refusal(PostgresConfig::new(&url).schema("Quoted Name")).await;
     assert!(matches!(error, ConnectError::BadSchema { .. }), "{error:?}");
     assert!(text.contains("Quoted Name"), "{text}");
-    let (_, text) = start_refusal(&format!("{url}?leases=perhaps")).await;
-    assert!(text.contains("`advisory`, `row`"), "{text}");
+    let (_, text) = start_refusal(&format!("{url}?takeover=perhaps")).await;
+    assert!(text.contains("`evidence`, `wait-out`"), "{text}");
     Ok(())
 }
 

@@ -1,8 +1,8 @@
-//! Isolates each test in its own schema.
+//! Isolates each test in its own database.
 
 use std::collections::BTreeMap;
 
-use coordinator_harness::{Postgres, Proxy, Stop, fresh_schema};
+use coordinator_harness::{Postgres, Proxy, Stop, detects_crashes, fresh_database};
 use coordinator_postgres::PostgresConfig;
 
 use super::fixtures::disable_polling_sql;
@@ -29,8 +29,8 @@ impl Store for Sandbox {
     }
 
     fn each_kind_of_lease() -> impl Iterator<Item = Self> {
-        let kinds = ["advisory", "row"].into_iter();
-        kinds.map_while(|kind| Some(Self::shared()?.leases(kind)))
+        let kinds = ["evidence", "wait-out"].into_iter();
+        kinds.map_while(|kind| Some(Self::shared()?.with("takeover", kind)))
     }
 
     fn each_durable() -> impl Iterator<Item = Self> {
@@ -62,7 +62,7 @@ impl Store for Sandbox {
     }
 
     fn sees_deaths(&self) -> bool {
-        !self.url().contains("leases=row")
+        !self.url().contains("takeover=wait-out") && detects_crashes(self.server())
     }
 
     /// The liveness proof only covers TTLs up to `connect_timeout` (P18).
@@ -113,7 +113,7 @@ impl Store for Sandbox {
 impl Sandbox {
     /// Creates a sandbox on the shared server, or returns `None` if there is no server.
     pub(crate) fn shared() -> Option<Self> {
-        let schema = fresh_schema()?;
+        let schema = fresh_database()?;
         let (server, name) = (schema.url().to_owned(), schema.name().to_owned());
         Some(Self::new(server, "schema", name, Some(Box::new(schema))))
     }
@@ -121,17 +121,6 @@ impl Sandbox {
     /// Creates a sandbox on a private server.
     pub(crate) fn on(server: &Postgres) -> Self {
         Self::new(server.url(), "schema", "ours".to_owned(), None)
-    }
-
-    /// Sets the lease mode.
-    pub(crate) fn leases(self, kind: &str) -> Self {
-        let sandbox = self.with("leases", kind);
-        match kind {
-            // It is safe to trust the empty store because this schema name has never been used
-            // (I5).
-            "row" => sandbox.with("trust_empty_store", "true"),
-            _ => sandbox,
-        }
     }
 
     /// Replaces `{schema}` in a statement with the schema's name.

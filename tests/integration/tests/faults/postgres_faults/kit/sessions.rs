@@ -81,7 +81,9 @@ impl<'a> Sessions<'a> {
     pub(crate) async fn terminate(&self, pids: &[i32]) -> Tested {
         let ended = "select pg_terminate_backend(pid) from unnest($1::int[]) as pid";
         self.client.query(ended, &[&pids]).await?;
-        Ok(())
+        let running = "select from pg_stat_activity where pid = any ($1)";
+        let count = async || Ok(self.client.execute(running, &[&pids]).await?);
+        until_answer(0, "the sessions have ended", count).await
     }
 
     async fn found(&self, query: &str, member: &str) -> Tested<Vec<i32>> {

@@ -135,7 +135,8 @@ async fn replace_a_running_primary(standby: Standby, ttl: Duration) -> Tested {
     let link = Proxy::to(sentinels.all()[0].address())?;
     link.set(Direction::Both, Mode::Delay(Duration::from_millis(50)));
     let (password, address) = (primary.password(), link.address());
-    let distant = format!("redis-sentinel://:{password}@{address}/{SENTINEL_NAME}");
+    let distant =
+        format!("redis-sentinel://:{password}@{address}/{SENTINEL_NAME}?accept_split_brain=true");
     members.push(Member::start("b", &sandbox.at(&distant), ttl, &[&lead])?);
     members[1].until("ready").await?;
     sandbox.until_waiting(1).await?;

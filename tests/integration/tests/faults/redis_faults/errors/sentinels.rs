@@ -106,6 +106,9 @@ async fn the_sentinel_password_is_taken_from_a_fred_client() -> Tested {
     );
     let client = Client::new(Config::from_url(&url)?, None, None, None);
     let config = RedisConfig::new("ignored").trust_empty_store(true);
+    let refused = RedisBackend::connect_with_fred(&client, config.clone()).await;
+    assert!(matches!(refused, Err(ConnectError::SplitBrain { .. })), "{refused:?}");
+    let config = config.accept_split_brain(true);
     let backend = RedisBackend::connect_with_fred(&client, config).await?;
     works(Node::builder("g").backend(backend).start().await?).await
 }
