@@ -41,6 +41,19 @@ def test_a_note_is_not_mistaken_for_a_stack_frame(blocking, caplog):
     assert r"\u{1b}[2J" in text and "\x1b" not in text
 
 
+def test_notes_and_file_names_forge_no_lines(blocking, caplog):
+    @blocking.schedule("@every 1s", name="job")
+    def job(run):
+        cause = SyntaxError("bad", (FORGED, 1, 1, "x"))
+        cause.__notes__ = [FORGED, "ERROR forged"]
+        raise KeyError(1) from cause
+
+    block_until(lambda: "failed after" in caplog.text)
+    blocking.close()
+    text = "\n".join(map(logging.Formatter().format, caplog.records))
+    assert ESCAPED in text and "\nERROR forged" not in text
+
+
 @pytest.mark.parametrize("is_cause", [False, True])
 def test_control_characters_are_escaped_in_logs(blocking, caplog, is_cause):
     @blocking.schedule("@every 1s", name="job")

@@ -20,12 +20,14 @@ const PASSWORD_FLAGS: [(&str, &str); 7] = [
     ("curl", "-u"),
     ("curl", "--user"),
 ];
+/// How some JSON encoders write `://`.
+const ESCAPED_SLASHES: &str = r":\/\/";
 const QUOTES: [char; 3] = ['\'', '"', '\\'];
 
 /// Hides the secrets in any URLs, settings and command lines that `text` quotes, and the values in
 /// URLs' queries. Call this before truncating, because a partial URL may not be recognized.
 pub fn redacted(text: &str) -> String {
-    without_secret_settings(text)
+    without_secret_settings(&without_spaced_passwords(&text.replace(ESCAPED_SLASHES, "://")))
         .split_inclusive(char::is_whitespace)
         .map(|piece| {
             let word = piece.trim_end();
@@ -43,16 +45,52 @@ pub(crate) fn for_store(error: &str) -> String {
 /// Redacts an error that was read from the store. Versions before 0.2.0 stored some errors as they
 /// were, and may have truncated one before the `@` that identifies a password.
 pub(crate) fn from_store(error: &str) -> String {
+    let is_cut = error.chars().count() == MAX_ERROR_CHARS;
+    let error = &error.replace(ESCAPED_SLASHES, "://");
+    let last_url = error.rsplit_once("://").map(|(_, rest)| rest);
     let last_word = error.rsplit(char::is_whitespace).next().unwrap_or_default();
     let cut_login = last_word
         .split_once("://")
         .map(|(_, rest)| rest)
         .filter(|rest| !rest.contains('/') || (rest.contains(':') && !rest.contains('@')))
-        .filter(|_| error.chars().count() == MAX_ERROR_CHARS);
-    match cut_login {
+        .or(last_url.filter(|rest| !rest.contains('@') && user_of(rest).is_some()));
+    match cut_login.filter(|_| is_cut) {
         Some(rest) => redacted(&error[..error.len() - rest.len()]) + "…",
         None => redacted(error),
     }
+}
+
+/// Hides a URL's password if it contains spaces, and so isn't part of one word.
+fn without_spaced_passwords(text: &str) -> String {
+    let mut pieces = text.split("://");
+    let mut shown = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        shown.push_str("://");
+        let line = piece.lines().next().unwrap_or_default();
+        match line.split_once('@').and_then(|(login, _)| Some((user_of(login)?, login))) {
+            Some((user, login)) => shown.extend([user, ":", HIDDEN, &piece[login.len()..]]),
+            None => shown.push_str(piece),
+        }
+    }
+    shown
+}
+
+/// Returns the user if `text` starts with `user:password`, and not with `host:5432/app` or `host: `.
+fn user_of(text: &str) -> Option<&str> {
+    let (user, password) = text.split_once(':')?;
+    let rest = password.trim_start_matches(|letter: char| letter.is_ascii_digit());
+    let ends_port = rest.starts_with(|it: char| it.is_whitespace() || "/?#,.:;)'\"`".contains(it));
+    let is_host = ends_port && (rest.len() < password.len() || rest.starts_with(' '));
+    (!is_host && !user.contains([' ', '/', '['])).then_some(user)
+}
+
+/// Returns whether `text` ends with `flag`, alone or after curl's other switches, as in `-sSu`.
+fn ends_with_flag(text: &str, flag: &str) -> bool {
+    let Some(rest) = text.strip_suffix(&flag[1..]) else {
+        return false;
+    };
+    let rest = rest.trim_end_matches(|it| flag == "-u" && "46fgGiIjJklLnNOqRsSv#".contains(it));
+    rest.strip_suffix('-').is_some_and(|rest| rest.ends_with([' ', '\'', '"']))
 }
 
 fn without_secret_settings(text: &str) -> String {
@@ -64,9 +102,7 @@ fn without_secret_settings(text: &str) -> String {
             continue;
         }
         let (before, after) = text.split_at(index);
-        let follows_flag = flags.iter().any(|(_, flag)| {
-            before.strip_suffix(flag).is_some_and(|rest| rest.ends_with([' ', '\'', '"']))
-        });
+        let follows_flag = flags.iter().any(|(_, flag)| ends_with_flag(before, flag));
         let value = if !follows_flag {
             named_secret(&lower[..index], after)
         } else if after.starts_with([' ', '\'', '"']) {
@@ -187,11 +223,15 @@ fn without_query_values(word: &str) -> String {
 mod tests {
     use super::*;
 
-    const SECRETS: [(&str, &str); 36] = [
+    const SECRETS: [(&str, &str); 40] = [
         ("['psql', 'postgres://app:ZZZ@db']' failed", "['psql', 'postgres://app:***@db']' failed"),
         ("--dbname=postgres://app:ZZZ@db/x", "--dbname=postgres://app:***@db/x"),
         ("postgres://app:Z?Z=Z@db down", "postgres://app:***@db down"),
         ("postgres://app:Z/ZZ@db down", "postgres://app:***@db down"),
+        ("'postgres://app:Z Z Z@db' down", "'postgres://app:***@db' down"),
+        (r"postgres:\/\/app:ZZZ@db\/x", r"postgres://app:***@db\/x"),
+        ("curl -fsSLu a:ZZZ x", "curl -fsSLu *** x"),
+        ("['curl', '-su', 'a:ZZZ']", "['curl', '-su', ***"),
         ("clone https://ZZZ@git/x.git", "clone https://***@git/x.git"),
         ("GET https://h/v1?api_key=ZZZ&n=Z&on", "GET https://h/v1?api_key=***&n=***&on"),
         ("url (https://h?sig=ZZ==): 500", "url (https://h?sig=***): 500"),
@@ -248,7 +288,8 @@ mod tests {
             "password=",
             "cannot read the password: not found; token=17 is stale",
             "psql -p 5432 --no-password -U app",
-            "curl --user-agent x",
+            "curl --user-agent x -o menu y",
+            "redis://cache:6379 is down, and so is https://h: mail ops@example.com",
             "",
         ] {
             assert_eq!(redacted(text), text);

@@ -269,6 +269,10 @@ impl Run<'_> {
         }
         match &mut self.wait {
             Some(wait) => wait.check(&mut self.program, self.supervisor.options.drain_timeout),
+            // A server may have failed as soon as it forked.
+            None if self.invocation.follows_daemons() && self.program.awaits_background() => {
+                self.program.daemon_code()
+            }
             None => Some(code),
         }
     }

@@ -276,6 +276,17 @@ fn a_daemon_gets_the_programs_signals_and_decides_its_exit_code() {
 }
 
 #[test]
+fn a_server_that_fails_as_soon_as_it_forks_is_a_failure() {
+    for (ending, code) in [("exit 4", 4), ("exit 0", 0), ("kill $$", 0)] {
+        let jobs = Jobs::new();
+        jobs.lab.script("server", &format!("#!/bin/sh\necho $$; {ending}"));
+        let script = "server=$( (setsid ./server &) ); while [ -e /proc/$server ]; do :; done";
+        let mut member = start(&jobs, "--elect a", script);
+        assert_eq!(member.end().code(), Some(code), "{ending}: {}", member.seen);
+    }
+}
+
+#[test]
 fn a_services_other_processes_get_the_drain_timeout() {
     for mode in SERVICES.into_iter().chain([ITEMS]) {
         let jobs = Jobs::new();

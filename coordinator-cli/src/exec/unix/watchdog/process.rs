@@ -7,7 +7,7 @@ use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use nix::errno::Errno;
@@ -37,6 +37,10 @@ const RELAYED: [Signal; 6] = [
     Signal::SIGUSR2,
 ];
 
+/// A server that forks can fail before the script that started it exits. A daemon that failed longer
+/// ago than this was only the program's helper.
+const LAUNCH_WINDOW: Duration = Duration::from_secs(3);
+
 pub(in crate::exec::unix) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
     // A service manager sends SIGTERM to every process, but we must outlive the program.
     SigSet::all().thread_block()?;
@@ -64,9 +68,9 @@ struct Parent {
     mark: Option<Mark>,
     has_program_exited: bool,
     spares_daemons: bool,
-    /// The wait status of the last daemon that failed after the program exited, or 0. A success
-    /// doesn't replace it, because a crashed server's workers may still exit cleanly.
-    daemon_status: i32,
+    /// The wait status of the last daemon that failed, and when it did. A success doesn't replace
+    /// it, because a crashed server's workers may still exit cleanly.
+    daemon_failure: Option<(i32, Instant)>,
 }
 
 impl Parent {
@@ -99,7 +103,7 @@ impl Parent {
             mark: launch.mark(),
             has_program_exited: false,
             spares_daemons: false,
-            daemon_status: 0,
+            daemon_failure: None,
         })
     }
 
@@ -126,7 +130,8 @@ impl Parent {
                 Wakeup::Input => match read_deadline(&self.socket)? {
                     SPARE_DAEMONS => self.spares_daemons = untracked_reason().is_none(),
                     REPORT_DAEMON => {
-                        self.socket.write_all(&(DAEMON | self.daemon_status).to_ne_bytes())?;
+                        let status = self.daemon_failure.map_or(0, |(status, _)| status);
+                        self.socket.write_all(&(DAEMON | status).to_ne_bytes())?;
                     }
                     deadline => self.deadline = deadline,
                 },
@@ -154,22 +159,22 @@ impl Parent {
         }
 
         // A process's session and name are gone once it has been reaped.
-        let mut daemons = Vec::new();
-        if self.has_program_exited {
-            daemons = children_of(Pid::this()).unwrap_or_default();
-            daemons.retain(|&child| is_daemon(child) && !is_agent(child));
-        }
+        let mut daemons = children_of(Pid::this()).unwrap_or_default();
+        daemons.retain(|&child| is_daemon(child) && !is_agent(child));
         let mut reports = Vec::new();
         let mut reap = || {
             while let Some((pid, status)) = rustix::process::wait(POLL)? {
                 if !self.has_program_exited && pid.as_raw_pid() == self.program.as_raw() {
                     self.has_program_exited = !status.stopped();
                     reports.extend(status.as_raw().to_ne_bytes());
+                    self.daemon_failure.take_if(|(_, time)| time.elapsed() > LAUNCH_WINDOW);
                 } else if !status.stopped()
                     && status.as_raw() != 0
+                    // A script may kill its own helper before it exits.
+                    && (self.has_program_exited || status.exited())
                     && daemons.contains(&Pid::from_raw(pid.as_raw_pid()))
                 {
-                    self.daemon_status = status.as_raw();
+                    self.daemon_failure = Some((status.as_raw(), Instant::now()));
                 }
             }
             Ok(())
