@@ -64,20 +64,18 @@ pub enum Spill {
 }
 
 /// How positions in the durable log are numbered.
+///
+/// In both modes, a message that is published after another one on its topic has committed is
+/// delivered after it. Transactions that lock a row and then publish therefore deliver in the order
+/// of the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Cursors {
     /// Order messages by transaction ID. This is the fastest mode, but delivery can't advance past
     /// the oldest open write transaction on the server. A warning identifies that transaction.
-    ///
-    /// A transaction gets its ID at its first write, so two transactions that update a row in turn
-    /// can have their messages delivered in the opposite order.
     #[default]
     Watermark,
     /// Number messages consecutively, using a counter row per topic. Long transactions don't stall
     /// delivery, but throughput is 2 to 6 times lower.
-    ///
-    /// A message that is published after another one on its topic has committed is delivered after
-    /// it. Transactions that lock a row and then publish therefore deliver in the order of the lock.
     Counter,
 }
 

@@ -12,6 +12,8 @@ declare
     -- version 1 clients with a best-effort bus.
     is_stored constant boolean := exists (select from {schema}.log_kept);
     stream record;
+    -- Unused, but an assignment is cheaper than `perform`, which runs a query.
+    writer bigint;
 begin
     perform {schema}.check_name('group', the_group);
     perform {schema}.check_name('topic', the_topic);
@@ -25,9 +27,8 @@ begin
     end if;
     select * into stream from {schema}.session_stream(wire, is_stored);
     if is_stored then
-        insert into {schema}.log (topic, name, origin, instance, stream, sequence, age, payload)
-            values (stream.topic, wire, origin, stream.instance, 1, stream.sequence, 0, message);
-        perform {schema}.log_flush_on_commit();
+        writer := {schema}.log_append(
+            stream.topic, wire, origin, stream.instance, 1, stream.sequence, 0, message);
         -- As in `ring`, skip this hint if the NOTIFY queue is nearly full.
         perform pg_catalog.pg_notify({schema}.channel(),
             'd' || replace(stream.topic::text, '-', ''))
@@ -42,6 +43,32 @@ create or replace function {schema}.publish(the_group text, the_topic text, mess
 returns void language sql volatile as $$
     select {schema}.publish(the_group, the_topic, convert_to(message, 'UTF8'))
 $$;
+
+-- Stores a message in the application's transaction, and returns that transaction's ID.
+--
+-- The ID dates from the transaction's first write, so the row's `xid` is raised to that of the latest
+-- transaction that has ended, which puts it after every committed message (U25). Looking up the
+-- topic's newest row instead would make serializable publishers conflict with each other.
+--
+-- A raised row records its real transaction as a negative `age`, which is the distance from `xid`.
+-- Readers don't use a stored message's age (U11), and adding a column would wait for backups.
+create or replace function {schema}.log_append(
+    the_topic uuid, wire bytea, its_origin bytea, its_instance uuid, its_stream bigint,
+    its_sequence bigint, its_age bigint, message bytea
+) returns bigint language plpgsql volatile as $$
+declare
+    writer constant bigint := pg_current_xact_id()::text::bigint;
+    latest constant bigint := pg_snapshot_xmax(pg_current_snapshot())::text::bigint - 1;
+begin
+    insert into {schema}.log (xid, topic, name, origin, instance, stream, sequence, age, payload)
+        values (greatest(writer, latest)::text::xid8, the_topic, wire, its_origin, its_instance,
+            its_stream, its_sequence, least(writer - latest, its_age), message);
+    -- The check is much cheaper than the call.
+    if pg_catalog.current_setting('synchronous_commit') = 'off' then
+        perform {schema}.log_flush_on_commit();
+    end if;
+    return writer;
+end $$;
 
 -- Makes this transaction's commit wait for the WAL flush, so that subscribers can't move past a row
 -- or a number that a crash then loses (U9).
@@ -143,19 +170,20 @@ begin
     return {schema}.memory() || '/' || birth;
 end $$;
 
--- Returns the transaction ID after the topics' newest message, stored or deleted. A position must
--- not pass it, because a crash can issue this and later IDs again (U9). To cover all of a snapshot's
--- messages, call this after taking the snapshot.
+-- Returns the transaction ID that a new position must not pass (U9). That is the one after the topics'
+-- newest message, stored or deleted, because a crash can issue it and later IDs again, or the oldest
+-- open transaction if that is lower. A 0.1.7 subscriber may skip any row below the result, so it never
+-- mistakes an open transaction's raised row (U25) for a committed one.
 create or replace function {schema}.log_end(wanted uuid[])
 returns xid8 language plpgsql volatile set enable_seqscan = off set jit = off
 set plan_cache_mode = force_generic_plan as $$
 begin
-    return (
+    return least(pg_snapshot_xmin(pg_current_snapshot()), (
         select 1 + coalesce(max(greatest(
             (select log.xid from {schema}.log where log.topic = one.topic
                 order by log.xid desc, log.id desc limit 1),
             (select known.xid from {schema}.log_floor as known where known.topic = one.topic)
-        )::text::bigint), 0) from unnest(wanted) as one (topic))::text::xid8;
+        )::text::bigint), 0) from unnest(wanted) as one (topic))::text::xid8);
 end $$;
 
 -- Returns the current head of the log. In counter mode, `numbers` holds the number of each topic's
@@ -386,14 +414,15 @@ begin
         horizon := pg_snapshot_xmin(pg_current_snapshot());
         with fresh as (
             -- A row's ID is drawn when it is published, but its transaction's ID may be older (U25).
-            select log.xid, log.id, row_number() over (order by log.id) as place
+            select log.ctid, row_number() over (order by log.id) as place
             from {schema}.log
             -- A promoted standby may reuse transaction IDs.
             where log.topic = one and log.number is null
                 and log.xid >= least(counter.scanned, horizon)
         )
+        -- With the primary key, a plan that was made for an empty log scans the whole topic.
         update {schema}.log set number = counter.last + fresh.place
-        from fresh where log.topic = one and log.xid = fresh.xid and log.id = fresh.id;
+        from fresh where log.ctid = fresh.ctid;
         get diagnostics added = row_count;
         update {schema}.log_counter as known set last = known.last + added, scanned = horizon
         where known.topic = one and (added > 0 or known.scanned <> horizon);
@@ -418,12 +447,13 @@ declare
     -- Read this first, so that any transaction that the queries below can't see is at or above it.
     horizon constant xid8 := pg_snapshot_xmin(pg_current_snapshot());
     -- Both IDs can be issued again, so compare the time too. A row that was copied into a server
-    -- with lower transaction IDs doesn't count, because that server may have written below it.
+    -- with lower transaction IDs doesn't count, because that server may have written below it. A
+    -- negative `age` leads to the row's real transaction (`log_append`).
     has_survived constant boolean := exists (
         select from {schema}.log
         where log.topic = any (wanted) and log.xid = after_xid and log.id = after_id
             and floor(extract(epoch from log.at) * 1000) = stored_at
-            and age(log.xmin) <= age(log.xid::xid));
+            and age(log.xmin) <= age((log.xid::text::bigint + least(log.age, 0))::text::xid8::xid));
 begin
     return query
         select lowest.xid::text, lowest.id from (
@@ -503,7 +533,8 @@ begin
     ), last as (
         select coalesce(max(log.id), 0) as id from {schema}.log
     )
-    update {schema}.log set xid = pg_current_xact_id(), id = last.id + stray.place
+    update {schema}.log
+    set xid = pg_current_xact_id(), id = last.id + stray.place, age = greatest(log.age, 0)
     from stray, last where log.topic = stray.topic and log.xid = stray.xid and log.id = stray.id;
     get diagnostics mended = row_count;
     perform setval(pg_get_serial_sequence('{schema}.log', 'id'),

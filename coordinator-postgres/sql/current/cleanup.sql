@@ -427,11 +427,19 @@ begin
 end $$;
 
 -- Deletes a batch of expired messages and records the new floor (U14). Returns the number deleted.
+--
+-- A message has no number until a process with counter cursors reads its topic or publishes to it. If
+-- it expires before then, it uses up a number, so that such a process gets a gap.
 create or replace function {schema}.log_clean(alone bigint, retention bigint, counted boolean)
 returns bigint language plpgsql volatile set enable_seqscan = off set jit = off
 set plan_cache_mode = force_generic_plan as $$
 declare
+    expiry constant timestamptz := clock_timestamp() - retention * interval '1 ms';
+    horizon constant xid8 := pg_snapshot_xmin(pg_current_snapshot());
     one uuid;
+    deletes_unnumbered boolean;
+    -- Where the topic's unnumbered rows begin. Null unless its counter is locked.
+    unnumbered_from xid8;
     gone bigint;
     total bigint := 0;
 begin
@@ -439,41 +447,62 @@ begin
         return 0;
     end if;
     -- This transaction holds back the watermark (U9), so pass over quiet topics cheaply.
-    for one in
-        select stored.topic from {schema}.log_topics() as stored (topic)
-        where clock_timestamp() - retention * interval '1 ms' > case when counted
-            then (select log.at from {schema}.log
-                where log.topic = stored.topic and log.number is not null
-                order by log.number limit 1)
-            else (select log.at from {schema}.log where log.topic = stored.topic
-                order by log.xid, log.id limit 1) end
+    for one, deletes_unnumbered in
+        select stored.topic, by_xid.at < expiry from {schema}.log_topics() as stored (topic)
+        left join lateral (
+            select log.at from {schema}.log
+            where log.topic = stored.topic and (not counted or log.number is null)
+                and log.xid >= least(horizon, coalesce((
+                    select known.scanned from {schema}.log_counter as known
+                    where counted and known.topic = stored.topic), '0'))
+            order by log.xid, log.id limit 1
+        ) as by_xid on true
+        where by_xid.at < expiry or counted and expiry > (
+            select log.at from {schema}.log where log.topic = stored.topic and log.number is not null
+            order by log.number limit 1)
     loop
+        -- Publishers wait for the counter, so only lock it when necessary.
+        unnumbered_from := null;
+        if deletes_unnumbered then
+            insert into {schema}.log_counter (topic) select one where counted on conflict do nothing;
+            select least(known.scanned, horizon) into unnumbered_from
+                from {schema}.log_counter as known where known.topic = one for update;
+        end if;
         with oldest as (
-            (select log.xid, log.id, log.number, log.at from {schema}.log
-                where not counted and log.topic = one
-                    and log.xid < pg_snapshot_xmin(pg_current_snapshot())
+            (select log.ctid, log.xid, log.id, log.number, log.at from {schema}.log
+                where not counted and log.topic = one and log.xid < horizon
                 order by log.xid, log.id limit 1000)
             union all
-            (select log.xid, log.id, log.number, log.at from {schema}.log
+            (select log.ctid, log.xid, log.id, log.number, log.at from {schema}.log
                 where counted and log.topic = one and log.number is not null
                 order by log.number limit 1000)
+            union all
+            (select log.ctid, log.xid, log.id, log.number, log.at from {schema}.log
+                where counted and log.topic = one and log.number is null
+                    and log.xid >= unnumbered_from
+                order by log.xid, log.id limit 1000)
         ), judged as (
             -- Stop at the first unexpired row, so that the log never has holes.
-            select oldest.*, bool_and(oldest.at < clock_timestamp() - retention * interval '1 ms')
+            select oldest.*, bool_and(oldest.at < expiry)
                 over (order by case when counted then oldest.number end, oldest.xid,
                     oldest.id) as old
             from oldest
         ), deleted as (
-            delete from {schema}.log using judged
-            where judged.old and log.topic = one and log.xid = judged.xid and log.id = judged.id
+            delete from {schema}.log using judged where judged.old and log.ctid = judged.ctid
             returning log.xid, log.id, log.number
+        ), used_up as (
+            update {schema}.log_counter as known set last = known.last + unnumbered.count
+            from (select count(*) from deleted where deleted.number is null) as unnumbered
+            where known.topic = one and unnumbered_from is not null and unnumbered.count > 0
+            returning known.last
         ), noted as (
             insert into {schema}.log_floor as known (topic, xid, id, number)
-            select one, last.xid, last.id, (select max(deleted.number) from deleted)
+            select one, last.xid, last.id,
+                greatest((select max(deleted.number) from deleted), (select used_up.last from used_up))
             from (select deleted.xid, deleted.id from deleted
                 order by deleted.xid desc, deleted.id desc limit 1) as last
             on conflict (topic) do update set xid = excluded.xid, id = excluded.id,
-                number = coalesce(excluded.number, known.number), at = clock_timestamp()
+                number = greatest(excluded.number, known.number), at = clock_timestamp()
         )
         select count(*) into gone from deleted;
         total := total + gone;

@@ -48,12 +48,29 @@ macro_rules! is_used {
     };
 }
 const IS_USED: &str = concat!("select ", is_used!());
+/// A SQL expression for the transaction ID after the newest message of some topics. `log_end` alone
+/// stops at the oldest open transaction. The command also subscribes to the previous release's
+/// schema, so this can't be a new function.
+macro_rules! end_of {
+    ($topics:literal) => {
+        concat!(
+            "greatest({schema}.log_end(",
+            $topics,
+            ")::text::bigint, (select max(newest.xid::text::bigint) + 1 from unnest(",
+            $topics,
+            ") as one (topic) cross join lateral (select log.xid from {schema}.log \
+             where log.topic = one.topic order by log.xid desc limit 1) as newest))::text"
+        )
+    };
+}
+use end_of;
 /// Like [`IS_USED`], but also returns the current head of the log for a list of topic IDs.
 pub(super) const LOG_HEAD: &str = concat!(
     "select ",
     is_used!(),
-    ", pg_catalog.pg_current_snapshot()::text, {schema}.log_end($1)::text, {schema}.wall(), \
-     {schema}.log_identity()"
+    ", pg_catalog.pg_current_snapshot()::text, ",
+    end_of!("$1::uuid[]"),
+    ", {schema}.wall(), {schema}.log_identity()"
 );
 const IS_AHEAD: &str = "select {schema}.log_is_ahead()";
 

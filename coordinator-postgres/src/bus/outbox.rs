@@ -10,7 +10,8 @@ use coordinator_core::{BusError, Frame, Group, Instance, MemberId, Payload, Topi
 use uuid::Uuid;
 
 use super::PostgresBus;
-use super::publisher::{FLUSHES, NewLogRow};
+use super::publisher::NewLogRow;
+use crate::pgpool::on_primary;
 use crate::query::PortableParam;
 use crate::store_error::StoreError;
 use crate::transaction::{PgTx, query_one};
@@ -29,9 +30,9 @@ const VALUES: &str = "$1::text::uuid, $2::bytea, $3::bytea, $4::text::uuid, $5::
 /// crashes before it can do so, subscribers still receive the message within a second. The commit
 /// waits for a disk flush, even if `synchronous_commit` is off.
 ///
-/// Messages within a transaction are delivered in order. By default, transactions are ordered
-/// by their first write, which may not be the order of their commits. For messages
-/// that follow the order of a row's updates, use [`Cursors::Counter`](crate::Cursors::Counter).
+/// Messages within a transaction are delivered in order, and after those that were already
+/// committed on their topic. For messages that follow the order of a row's updates, publish after
+/// you update or lock the row.
 ///
 /// # Examples
 /// This example uses tokio-postgres. See [`PgTx`] for the other supported clients, and
@@ -133,12 +134,11 @@ impl Outbox {
 }
 
 impl PostgresBus {
-    /// Returns the statement that stores a row with these `values`, and returns its `xid`.
+    /// Returns the statement that stores a row with these `values`, and returns the ID of its
+    /// transaction as `xid`.
     fn outbox_insert(&self, values: &str) -> String {
-        self.connections.sql(&format!(
-            "insert into {{schema}}.log (topic, name, origin, instance, stream, sequence, age, payload) \
-             select {values} where {FLUSHES} returning xid::text"
-        ))
+        let statement = format!("select {{schema}}.log_append({values})::text as xid");
+        on_primary(&self.connections.sql(&statement))
     }
 
     fn watch_commit(&self, xid: u64, topic: Uuid) {

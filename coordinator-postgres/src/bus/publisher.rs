@@ -31,7 +31,8 @@ use crate::server_info;
 use crate::session::{SILENT, Session, Target};
 use crate::store_error::StoreError;
 use notify_throttle::{NotifyThrottle, NotifyTime};
-pub(super) use rows::{FLUSHES, NewLogRow, topic_id};
+use rows::FLUSHES;
+pub(super) use rows::{NewLogRow, topic_id};
 
 /// The maximum number of queued bytes (U8). Beyond this, publishers wait until there is room or
 /// they are canceled.

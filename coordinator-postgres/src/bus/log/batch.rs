@@ -57,6 +57,8 @@ pub(super) struct LogRow {
     pub(super) topic_index: usize,
     pub(super) xid: u64,
     pub(super) id: i64,
+    /// The transaction that stored the row, which is below `xid` if that was raised (U25).
+    pub(super) transaction: u64,
     pub(super) number: Option<i64>,
     pub(super) timestamp: i64,
     pub(super) frame: Frame,
@@ -104,14 +106,18 @@ fn log_row(row: &Row, log_topics: &LogTopics) -> Result<Option<LogRow>, QueryErr
         Frame::new(topic.clone(), MemberId::new(origin), instance, Bytes::from(payload));
     frame.stream = row.try_get::<i64>(12)?.unsigned_abs();
     frame.sequence = row.try_get::<i64>(13)?.unsigned_abs();
-    frame.age = std::time::Duration::from_micros(row.try_get::<i64>(14)?.unsigned_abs());
+    // A negative age says how far `log_append` raised the row's `xid`.
+    let age: i64 = row.try_get(14)?;
+    frame.age = std::time::Duration::from_micros(age.max(0).unsigned_abs());
     if row.try_get(15)? {
         frame.kind = FrameKind::Beacon;
     }
+    let xid = parse_xid(xid);
     Ok(Some(LogRow {
         topic_index: index,
-        xid: parse_xid(xid),
+        xid,
         id: row.try_get(7)?,
+        transaction: xid.saturating_add_signed(age.min(0)),
         number: row.try_get(8)?,
         timestamp: row.try_get(9)?,
         frame,

@@ -59,9 +59,11 @@ impl ReadState {
     pub(super) fn skips(&self, row: &LogRow) -> bool {
         let Some(start) = &self.already_committed else { return false };
         match (start.stored_by, &self.position) {
-            (Some(latest), _) => start.snapshot.is_visible(row.xid) && row.timestamp <= latest,
+            (Some(latest), _) => {
+                start.snapshot.is_visible(row.transaction) && row.timestamp <= latest
+            }
             (None, LogPosition::Watermark { .. }) => {
-                row.xid < start.end && start.snapshot.is_visible(row.xid)
+                row.xid < start.end && start.snapshot.is_visible(row.transaction)
             }
             // The numbers already exclude those rows. The snapshot could also match new ones,
             // because a crash reuses the transaction IDs of asynchronous commits that it lost.

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use coordinator_core::Topic;
 use tokio::time::Instant;
 
-use super::Log;
 use super::batch::{Floor, Floors, LogBatch, parse_xid};
 use super::cursor::LogIdentity;
 use super::position::{LogPosition, LogTopics};
 use super::read_state::ReadState;
+use super::{Log, end_of};
 use crate::config::Cursors;
 use crate::connections::Connections;
 use crate::query::{PortableParam, QueryError, ReadColumn as _, Row};
@@ -29,8 +29,11 @@ const COLUMNS: &str = "identity, snapshot, floor_xid, floor_id, waiting, \
 
 const READ: &str = "{schema}.log_read($1::text[]::uuid[], $2, $3::text::xid8, $4, $5, $6)";
 const READ_NUMBERS: &str = "{schema}.log_read_numbers($1::text[]::uuid[], $2, $3, $4, $5)";
-const HEAD: &str = "select identity, snapshot, numbers, {schema}.wall(), \
-    {schema}.log_end($1::text[]::uuid[])::text from {schema}.log_here($1::text[]::uuid[], $2)";
+const HEAD: &str = concat!(
+    "select identity, snapshot, numbers, {schema}.wall(), ",
+    end_of!("$1::text[]::uuid[]"),
+    " from {schema}.log_here($1::text[]::uuid[], $2)"
+);
 const RESUME: &str = "select xid, id \
     from {schema}.log_resume($1::text[]::uuid[], $2::text::xid8, $3, $4, $5)";
 const RESUME_NUMBERS: &str = "select {schema}.log_resume_numbers($1::text[]::uuid[], $2, $3, $4)";

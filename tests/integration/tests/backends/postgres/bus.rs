@@ -11,6 +11,7 @@ mod idle_topics;
 mod kit;
 mod load;
 mod mixed;
+mod order;
 mod poolers;
 mod pools;
 mod retention;

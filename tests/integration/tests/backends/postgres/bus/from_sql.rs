@@ -166,19 +166,21 @@ async fn sql_gets_an_error_that_explains_a_bad_message() {
 
 /// U25: the second transaction has the lower transaction ID, but publishes after the first commits.
 #[tokio::test]
-async fn counter_cursors_deliver_in_the_order_of_a_rows_updates() {
-    let Some(kit) = Kit::durable(Cursors::Counter) else {
-        return;
-    };
-    let bus = kit.bus().await;
-    let first = kit.client().await;
-    let second = kit.client().await;
-    second.batch_execute("begin; select pg_current_xact_id()").await.unwrap();
-    publish(&kit, &first, "100").await;
-    publish(&kit, &second, "200").await;
-    second.batch_execute("commit").await.unwrap();
-    // Both messages are numbered together, since nothing has read the topic yet.
-    let mut feed = subscribe(&bus, WIRE, Start::Oldest).await;
-    assert_eq!(text(&feed.frame().await), "100");
-    assert_eq!(text(&feed.frame().await), "200");
+async fn a_message_follows_those_that_were_committed_before_it() {
+    for cursors in [Cursors::Watermark, Cursors::Counter] {
+        let Some(kit) = Kit::durable(cursors) else {
+            return;
+        };
+        let bus = kit.bus().await;
+        let first = kit.client().await;
+        let second = kit.client().await;
+        second.batch_execute("begin; select pg_current_xact_id()").await.unwrap();
+        publish(&kit, &first, "100").await;
+        publish(&kit, &second, "200").await;
+        second.batch_execute("commit").await.unwrap();
+        // A counter numbers both messages together, since nothing has read the topic yet.
+        let mut feed = subscribe(&bus, WIRE, Start::Oldest).await;
+        assert_eq!(text(&feed.frame().await), "100");
+        assert_eq!(text(&feed.frame().await), "200");
+    }
 }

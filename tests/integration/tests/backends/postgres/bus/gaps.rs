@@ -56,18 +56,23 @@ impl Log {
         self.publisher.publish(topic, payload).await;
     }
 
-    /// Publishes "first", and then "second" from a transaction with a lower ID.
+    /// Publishes "first", and then "second" under a lower transaction ID. That takes a snapshot from
+    /// before the first message (U25).
     async fn publish_against_transaction_order(&mut self) {
-        self.execute("begin; select pg_current_xact_id()").await;
+        self.execute("begin isolation level repeatable read; select pg_current_xact_id()").await;
         self.publish(NEWS, "first").await;
         self.execute("select {schema}.publish('default', 'news', 'second'); commit").await;
     }
 
     /// Expires a message, and runs the cleanup until it is gone.
     async fn delete(&self, payload: &str) {
+        self.execute(NUMBER).await;
+        self.delete_without_numbering(payload).await;
+    }
+
+    async fn delete_without_numbering(&self, payload: &str) {
         let payload = payload.as_bytes();
         let by_number = self.cleanup == Cursors::Counter;
-        self.execute(NUMBER).await;
         let deleted = async {
             assert_eq!(self.client.execute(&self.kit.sql(EXPIRE), &[&payload]).await?, 1);
             while self.client.execute(&self.kit.sql(FIND), &[&payload]).await? > 0 {
@@ -177,6 +182,31 @@ async fn consecutive_gaps_count_each_message_once() {
     }
 }
 
+/// Nothing numbers a message from SQL until its topic is read.
+#[tokio::test]
+async fn an_unnumbered_message_expires_with_a_gap() {
+    for (cleanup, start) in [
+        (Cursors::Counter, Start::Oldest),
+        (Cursors::Counter, Start::Now),
+        (Cursors::Watermark, Start::Now),
+    ] {
+        let Some(mut log) = Log::start(Cursors::Counter).await else { return };
+        log.cleanup = cleanup;
+        let mut feed = log.subscribe(&[NEWS], start).await;
+        log.execute("select {schema}.publish('default', 'news', 'unread')").await;
+        log.delete_without_numbering("unread").await;
+        assert_eq!(retention_gap(&mut feed).await.missing, Some(1));
+
+        for payload in ["unread", "kept"] {
+            log.execute(&format!("select {{schema}}.publish('default', 'news', '{payload}')"))
+                .await;
+        }
+        log.delete_without_numbering("unread").await;
+        assert_eq!(retention_gap(&mut feed).await.missing, Some(1));
+        assert_eq!(text(&feed.frame().await), "kept");
+    }
+}
+
 /// U25: a higher number can belong to an older transaction.
 #[tokio::test]
 async fn a_later_loss_from_an_older_transaction_is_reported() {
@@ -184,7 +214,10 @@ async fn a_later_loss_from_an_older_transaction_is_reported() {
     log.publish_and_delete(NEWS, 1).await;
     let mut feed = log.subscribe(&[NEWS], Start::Now).await;
     let older = log.kit.client().await;
-    older.batch_execute("begin; select pg_current_xact_id()").await.unwrap();
+    older
+        .batch_execute("begin isolation level repeatable read; select pg_current_xact_id()")
+        .await
+        .unwrap();
     log.publish_and_delete(NEWS, 1).await;
     assert_eq!(retention_gap(&mut feed).await.missing, Some(1));
 
@@ -200,10 +233,10 @@ async fn a_later_loss_from_an_older_transaction_is_reported() {
 #[tokio::test]
 async fn start_now_reports_a_loss_from_a_transaction_that_was_already_open() {
     let Some(mut log) = Log::start(Cursors::Watermark).await else { return };
-    log.execute("begin; select pg_current_xact_id()").await;
+    log.execute("begin; select {schema}.publish('default', 'news', 'after')").await;
     log.publish(NEWS, "before").await;
     let mut feed = log.subscribe(&[NEWS], Start::Now).await;
-    log.execute("select {schema}.publish('default', 'news', 'after'); commit").await;
+    log.execute("commit").await;
     log.delete("after").await;
     log.delete("before").await;
     log.publish(NEWS, "kept").await;

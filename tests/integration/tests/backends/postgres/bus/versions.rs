@@ -8,6 +8,7 @@ use std::process::Command;
 
 use coordinator_core::{FeedEvent, Start};
 use coordinator_harness::{Postgres, Program, Schema};
+use coordinator_postgres::Spill;
 
 use super::kit::{Kit, Publisher, subscribe};
 use crate::postgres::waits::LONG;
@@ -67,6 +68,26 @@ async fn both_versions_read_each_others_messages_and_cursors() {
             receives(node, 2).await;
         }
     }
+}
+
+/// U17, U25: an open transaction's message is stored under the ID of one that has committed.
+#[tokio::test]
+async fn a_new_subscription_of_the_old_version_misses_no_raised_message() {
+    let Some(server) = Postgres::start(&[]).await.unwrap() else { return };
+    let old = env::var("COORDINATOR_TEST_OLD_NODE").unwrap_or_else(|_| NEW.to_owned());
+    let kit = Kit::at(Schema::at(server.url()), |config| config.spill(Spill::Always));
+    let mut ann = Publisher::new(kit.bus().await);
+    let open = kit.client().await;
+    open.batch_execute("begin; select pg_current_xact_id()").await.unwrap();
+    ann.publish("g/topic/t", "0").await;
+    open.batch_execute(&kit.sql("select {schema}.publish('g', 't', '1')")).await.unwrap();
+    let url = format!("{}?schema={}&spill=always", server.url(), kit.schema.name());
+    let mut node = subscriber(&old, &url, "").await;
+    open.batch_execute("commit").await.unwrap();
+
+    // The old version may also receive the message from before its subscription.
+    let line = node.until("got t sql:", LONG).await.unwrap().text;
+    assert_eq!(line.split(' ').nth(3), Some("1"), "{line}");
 }
 
 /// U6: a packet in a newer format is reported to every subscriber as malformed, and has no other
