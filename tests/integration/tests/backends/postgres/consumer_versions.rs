@@ -1,34 +1,95 @@
 //! Table and topic consumers through an upgrade and a rollback.
 //!
-//! `COORDINATOR_TEST_OLD_CONSUMER` names the other version's `consumer-client`. `cargo xtask beside`
-//! builds a past release and sets it. Otherwise, both sides run this version.
+//! `COORDINATOR_TEST_OLD_CONSUMER` and `COORDINATOR_TEST_OLD_NODE` name the other version's
+//! `consumer-client` and `test-node`. `cargo xtask beside` builds a past release and sets them.
+//! Otherwise, both sides run this version.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::env;
 use std::process::Command;
 use std::time::Duration;
 
 use coordinator_harness::{Postgres, Program, Schema};
-use coordinator_node::{Node, Topic};
-use tokio::time::interval;
+use coordinator_integration::postgres::client;
+use futures_util::future::join_all;
+use tokio::time::sleep;
 
 use crate::postgres::store::Store;
-use crate::postgres::waits::until;
+use crate::postgres::waits::{LONG, until};
 
-const NEW: &str = env!("CARGO_BIN_EXE_consumer-client");
-const ORDERS: Topic<String> = Topic::new("orders");
-const TABLES: &str = "create schema app; \
-    create table app.events (id bigserial primary key, account bigint); \
-    create table app.applied (source text, number bigint, member text)";
+const WRITERS: usize = 3;
+/// How many message numbers each publisher has to itself.
+const NUMBERS: usize = 1_000_000;
 
-fn store_url(store: &Store) -> String {
-    format!("{}?schema={}&spill=always", store.schema.url(), store.schema.name())
+/// One version's programs.
+struct Version {
+    consumer: String,
+    publisher: String,
 }
 
-fn start(store: &Store, program: &str, member: &str) -> Program {
-    let arguments = [&store_url(store), store.schema.url(), "app", member];
-    Program::start(Command::new(program).args(arguments)).expect("cannot start the consumer")
+impl Version {
+    fn current() -> Self {
+        Self {
+            consumer: env!("CARGO_BIN_EXE_consumer-client").to_owned(),
+            publisher: env!("CARGO_BIN_EXE_test-node").to_owned(),
+        }
+    }
+
+    fn previous() -> Self {
+        let Self { consumer, publisher } = Self::current();
+        Self {
+            consumer: env::var("COORDINATOR_TEST_OLD_CONSUMER").unwrap_or(consumer),
+            publisher: env::var("COORDINATOR_TEST_OLD_NODE").unwrap_or(publisher),
+        }
+    }
+}
+
+/// Machines that each run a consumer and a durable publisher, oldest first.
+struct Fleet<'a> {
+    store: &'a Store,
+    machines: VecDeque<(Program, Program)>,
+    started: usize,
+    /// The messages that the stopped machines have published.
+    published: BTreeSet<i64>,
+}
+
+impl Fleet<'_> {
+    /// Starts a machine, and waits until it has published a message.
+    async fn start(&mut self, version: &Version, member: &str) {
+        let schema = &self.store.schema;
+        let url = format!("{}?schema={}&spill=always", schema.url(), schema.name());
+        let mut consumer = Command::new(&version.consumer);
+        let consumer = Program::start(consumer.args([&url, schema.url(), "app", member])).unwrap();
+
+        self.started += 1;
+        let publish =
+            format!("publish orders {NUMBERS} from={} every=100 each=1", self.started * NUMBERS);
+        let mut publisher = Command::new(&version.publisher);
+        publisher.args(["--url", &url, "--group", "bank", "--ttl", "30000", &publish]);
+        let mut publisher = Program::start(&mut publisher).unwrap();
+        self.record(&publisher.until("accepted", LONG).await.unwrap().text);
+        self.machines.push_back((consumer, publisher));
+    }
+
+    fn record(&mut self, line: &str) {
+        if let Some(number) = line.strip_prefix("accepted orders ") {
+            self.published.insert(number.parse().unwrap());
+        }
+    }
+
+    async fn stop_publisher(&mut self, mut publisher: Program) {
+        publisher.send("quit").expect("the publisher is running");
+        while let Some(event) = publisher.next().await {
+            self.record(&event.text);
+        }
+        assert!(publisher.end().await.expect("an exit status").success());
+    }
+}
+
+async fn stop_consumer(mut consumer: Program) {
+    consumer.terminate().expect("the consumer is running");
+    assert!(consumer.end().await.expect("an exit status").success());
 }
 
 async fn until_applied(store: &Store, source: &str, members: &str) {
@@ -38,36 +99,60 @@ async fn until_applied(store: &Store, source: &str, members: &str) {
     until(&format!("`{members}` consumes the {source}"), async || store.scalar(&query).await).await;
 }
 
-async fn stop(mut process: Program) {
-    process.terminate().expect("the consumer is running");
-    assert!(process.end().await.expect("an exit status").success());
-}
-
-/// Inserts a row and publishes a message for each number from 1, and returns the last number.
-async fn write(store: &Store, is_done: &Cell<bool>) -> i64 {
-    let operator = Node::builder("bank").url(store_url(store)).operator().await;
-    let operator = operator.expect("cannot connect");
-    let mut pace = interval(Duration::from_millis(20));
-    let mut number = 0;
+/// Inserts rows with the SQL expression `key`, and publishes each one's negated ID in the same
+/// transaction. The transactions of concurrent writers overlap.
+async fn write(store: &Store, key: &str, is_done: &Cell<bool>) {
+    let writer = client(store.schema.url()).await;
+    let insert = format!(
+        "begin; insert into app.events select n, {key} from nextval('app.events_id_seq') as n"
+    );
+    let publish = store.sql(
+        "select {schema}.publish('bank', 'orders', '-' || currval('app.events_id_seq')); commit",
+    );
     while !is_done.get() {
-        pace.tick().await;
-        number += 1;
-        store.run(&format!("insert into app.events (account) values ({number})")).await;
-        operator.bus().publish(&ORDERS, &number.to_string()).await.expect("a stored message");
+        for statements in [&insert, &publish] {
+            writer.batch_execute(statements).await.unwrap();
+            sleep(Duration::from_millis(20)).await;
+        }
     }
-    number
 }
 
-/// C8, C10, U26. The old version creates the schema, and keeps running through the migration.
-#[tokio::test]
-async fn an_upgrade_and_a_rollback_apply_every_event_once() {
+async fn numbers(store: &Store, query: &str) -> Vec<i64> {
+    store.scalar(&format!("select array({query} order by 1)")).await
+}
+
+async fn applied(store: &Store, source: &str) -> Vec<i64> {
+    numbers(store, &format!("select number from app.applied where source = '{source}'")).await
+}
+
+/// Only fails if the consumers stop making progress, because a slow machine builds up a backlog.
+async fn until_all_applied(store: &Store, source: &str, expected: &BTreeSet<i64>) {
+    let missing = async || {
+        let applied = applied(store, source).await.into_iter().collect();
+        expected.difference(&applied).count()
+    };
+    while let left @ 1.. = missing().await {
+        let what = format!("the last {left} events of the {source} are applied");
+        until(&what, async || missing().await < left).await;
+    }
+}
+
+/// The old version creates the schema, and keeps running through the migration.
+async fn upgrade_and_roll_back(key_type: &str, key: &str) {
     let Some(server) = Postgres::start(&[]).await.unwrap() else { return };
-    let old = env::var("COORDINATOR_TEST_OLD_CONSUMER").unwrap_or_else(|_| NEW.to_owned());
+    let (old, new) = (Version::previous(), Version::current());
     let store = Store::of(Schema::at(server.url())).await;
-    store.run(TABLES).await;
-    store.run("insert into app.events values (0, 0)").await;
-    let mut fleet = VecDeque::from(["first-0", "first-1"].map(|name| start(&store, &old, name)));
-    until_applied(&store, "table", "first-%").await;
+    let tables = format!(
+        "create extension citext; create schema app; \
+         create table app.events (id bigserial primary key, account {key_type}); \
+         create table app.applied (source text, number bigint, member text)"
+    );
+    store.run(&tables).await;
+    let mut fleet =
+        Fleet { store: &store, machines: VecDeque::new(), started: 0, published: BTreeSet::new() };
+    for name in ["first-0", "first-1"] {
+        fleet.start(&old, name).await;
+    }
 
     let is_done = Cell::new(false);
     let deploy = async {
@@ -75,28 +160,46 @@ async fn an_upgrade_and_a_rollback_apply_every_event_once() {
             until_applied(&store, "table", name).await;
         }
         until_applied(&store, "topic", "first-%").await;
-        for (stage, program) in [("upgrade", NEW), ("rollback", &old), ("again", NEW)] {
+        for (stage, version) in [("upgrade", &new), ("rollback", &old), ("again", &new)] {
             for name in [format!("{stage}-0"), format!("{stage}-1")] {
-                fleet.push_back(start(&store, program, &name));
+                fleet.start(version, &name).await;
                 until_applied(&store, "table", &name).await;
-                stop(fleet.pop_front().unwrap()).await;
+                let (consumer, publisher) = fleet.machines.pop_front().unwrap();
+                tokio::join!(stop_consumer(consumer), fleet.stop_publisher(publisher));
             }
             until_applied(&store, "topic", &format!("{stage}-%")).await;
         }
         is_done.set(true);
     };
-    let (last, ()) = tokio::join!(write(&store, &is_done), deploy);
+    tokio::join!(join_all((0..WRITERS).map(|_| write(&store, key, &is_done))), deploy);
 
-    let expected =
-        [("gap", vec![]), ("table", (0..=last).collect()), ("topic", (1..=last).collect())];
-    let distinct = "select count(distinct (source, number)) from app.applied";
-    until("every event is applied", async || store.scalar::<i64>(distinct).await > 2 * last).await;
-    for process in fleet {
-        stop(process).await;
+    let mut consumers = Vec::new();
+    while let Some((consumer, publisher)) = fleet.machines.pop_front() {
+        fleet.stop_publisher(publisher).await;
+        consumers.push(consumer);
     }
-    for (source, numbers) in expected {
-        let applied =
-            format!("select number from app.applied where source = '{source}' order by 1");
-        assert_eq!(store.scalar::<Vec<i64>>(&format!("select array({applied})")).await, numbers);
+    let rows = numbers(&store, "select id from app.events").await;
+    let mut messages = fleet.published;
+    messages.extend(rows.iter().map(|id| -id));
+    for (source, expected) in [("table", rows.iter().copied().collect()), ("topic", messages)] {
+        until_all_applied(&store, source, &expected).await;
     }
+    join_all(consumers.into_iter().map(stop_consumer)).await;
+
+    assert_eq!(applied(&store, "table").await, rows);
+    let topic = applied(&store, "topic").await;
+    assert!(topic.is_sorted_by(|a, b| a < b), "a message was repeated: {topic:?}");
+    assert_eq!(applied(&store, "gap").await, [0; 0]);
+}
+
+/// C8, C10, U26.
+#[tokio::test]
+async fn an_upgrade_and_a_rollback_apply_every_event_once() {
+    upgrade_and_roll_back("bigint", "n").await;
+}
+
+/// Release 0.1.7 sends the spellings of one key to different shards, and later releases don't.
+#[tokio::test]
+async fn an_upgrade_and_a_rollback_apply_every_event_with_a_citext_key_once() {
+    upgrade_and_roll_back("citext", "(array['ann', 'Ann', 'ANN'])[1 + n % 3] || n % 50").await;
 }
