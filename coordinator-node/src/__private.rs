@@ -186,6 +186,11 @@ pub fn sends_through_store(operator: &Operator) -> bool {
     operator.has_mailbox()
 }
 
+/// Returns whether the node's bus stores messages.
+pub fn has_durable_bus(node: &Node) -> bool {
+    node.bus().is_durable()
+}
+
 /// Returns the instance that the store records in the node's leases and membership.
 pub fn instance(node: &Node) -> Instance {
     node.inner.context.instance

@@ -421,7 +421,8 @@ pub(crate) enum Query {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum StartAt {
     Oldest,
-    After(String),
+    /// `None` is a cursor that the program hasn't saved yet.
+    After(Option<String>),
 }
 
 #[derive(Deserialize)]

@@ -1,5 +1,6 @@
 //! Subscriptions and watches. The host pulls their items, so a slow reader gets backpressure.
 
+use coordinator_node::__private::has_durable_bus;
 use coordinator_node::core::check_name;
 use coordinator_node::{Bytes, Cursor, ElectionConfig, Node, Start, Subscribe, Topic};
 use futures_util::stream::{BoxStream, Fuse, SelectAll, iter, unfold};
@@ -40,16 +41,19 @@ impl Stream {
         let closed = CancellationToken::new();
         let items = match source {
             Source::Topic { topic: name, channel, start, others_only, capacity } => {
+                let topic = topic(name, channel);
+                let is_stored = !topic.is_channel() && has_durable_bus(node);
                 let start = match start {
-                    None => Start::Now,
+                    Some(StartAt::After(Some(cursor))) => Start::After(Cursor::new(cursor)),
+                    Some(StartAt::After(None)) if is_stored => Start::Oldest,
                     Some(StartAt::Oldest) => Start::Oldest,
-                    Some(StartAt::After(cursor)) => Start::After(Cursor::new(cursor)),
+                    Some(StartAt::After(None)) | None => Start::Now,
                 };
-                let request = subscribe(node, &topic(name, channel), others_only, capacity);
+                let request = subscribe(node, &topic, others_only, capacity);
                 request.start(start).await?.map(json::incoming).boxed()
             }
             Source::Topics { topics, channel, start, others_only, capacity } => {
-                if start.is_some() {
+                if matches!(start, Some(StartAt::Oldest | StartAt::After(Some(_)))) {
                     return Err(Error::new(Kind::Invalid, LIST_WITH_START));
                 }
                 if topics.is_empty() {

@@ -267,8 +267,11 @@ export interface WatchLeaderOptions extends WatchOptions {
 
 /** Options for `subscribe`. */
 export interface SubscribeOptions extends PublishOptions, WatchOptions {
-  /** On a durable bus, replays all stored messages, or those after a message's `cursor`. */
-  start?: 'oldest' | { after: string }
+  /**
+   * On a durable bus, replays all stored messages, or those after a message's `cursor`. A `null` or
+   * `undefined` cursor means the oldest message of one durable topic, and new messages elsewhere.
+   */
+  start?: 'oldest' | { after: string | null | undefined }
   /** Skips this node's own messages. */
   othersOnly?: boolean
   /** How many messages to buffer per topic before a gap. Defaults to as many as fit in 8 MiB. */

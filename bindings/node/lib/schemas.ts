@@ -58,8 +58,9 @@ function voters(value: unknown, name: string): unknown {
 
 function start(value: unknown, name: string): unknown {
   if (value === 'oldest') return value
-  expect(isRecord(value) && typeof value.after === 'string', name, "'oldest' or { after: cursor }")
-  return { after: value.after }
+  const after = isRecord(value) && 'after' in value && (value.after ?? null)
+  expect(after === null || typeof after === 'string', name, "'oldest' or { after: cursor }")
+  return { after }
 }
 
 export const CONNECT: Schema<Options.ConnectOptions> = {

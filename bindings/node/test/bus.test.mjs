@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { getEventListeners } from 'node:events'
 
-import { next, test } from './support/harness.mjs'
+import { next, test, unique } from './support/harness.mjs'
 import * as stores from './support/stores.mjs'
 
 const BURST = Array.from({ length: 20_000 }, (_, i) => `${i}`.padStart(100, '0'))
@@ -21,6 +21,22 @@ test('messages carry text, JSON or bytes', async t => {
   assert.deepEqual([message.type, message.origin, message.json()], ['message', node.id, { é: 1 }])
   assert.deepEqual((await echo(Uint8Array.of(1, 0, 255).subarray(1))).payload, Buffer.of(0, 255))
   assert.equal((await echo('')).text, '')
+})
+
+test('a missing cursor only replays one durable topic', async t => {
+  for (const [parameters, topic, options, first] of [
+    ['?durable=true', 't', { start: { after: undefined } }, 'stored'],
+    ['?durable=true', 't', { start: { after: null } }, 'stored'],
+    ['?durable=true', 't', { start: undefined }, 'new'],
+    ['?durable=true', ['t', 'u'], { start: { after: null } }, 'new'],
+    ['', 't', { start: { after: undefined } }, 'new'],
+  ]) {
+    const node = await t.connect({ url: `memory:${unique()}${parameters}` })
+    await node.publish('t', 'stored')
+    const messages = await node.subscribe(topic, options)
+    await node.publish('t', 'new')
+    assert.equal((await next(messages)).text, first)
+  }
 })
 
 test('close flushes publishes, and concurrent reads get them in order', async t => {

@@ -66,7 +66,8 @@ test('asynchronous methods reject bad arguments instead of throwing', async t =>
     [() => node.subscribe([]), /empty/],
     [() => node.subscribe(['t', 1]), /topic must be a string or an array of strings/],
     [() => node.subscribe(['t'], { start: 'oldest' }), /list of topics can't have a start/],
-    [() => node.subscribe('t', { start: { after: null } }), /start/],
+    [() => node.subscribe('t', { start: { after: 7 } }), /start/],
+    [() => node.subscribe('t', { start: { cursor: 'c' } }), /start/],
     [() => node.subscribe('t', { start: 'oldest' }), /`start` option requires a durable bus; omit/],
   ]) {
     await assert.rejects(call, invalid(message))

@@ -123,6 +123,35 @@ async def test_an_async_consumer_sees_a_gap(coordinator):
             assert isinstance(await anext(orders), Gap)
 
 
+async def test_a_missing_cursor_starts_at_the_oldest_message(coordinator):
+    async with connect("production:?spill=always", group="shop") as durable:
+        await durable.publish("orders", "stored")
+        async with durable.subscribe("orders", after=None) as orders:
+            await durable.publish("orders", "new")
+            assert (await anext(orders)).text == "stored"
+
+
+@pytest.mark.parametrize(
+    ("url", "topic", "options", "first"),
+    [
+        ("production:?spill=always", "orders", {"after": None}, "stored"),
+        ("production:?spill=always", "orders", {"after": None, "oldest": True}, "stored"),
+        ("production:?spill=always", "orders", {"after": None, "oldest": False}, "new"),
+        ("production:?spill=always", "orders", {}, "new"),
+        ("production:?spill=always", ["orders", "users"], {"after": None}, "new"),
+        ("production:?spill=always", "orders", {"after": None, "channel": True}, "new"),
+        ("production:", "orders", {"after": None}, "new"),
+    ],
+)
+def test_a_missing_cursor_only_replays_one_durable_topic(coordinator, url, topic, options, first):
+    channel = options.get("channel", False)
+    with sync.Node(url, group="shop") as shop:
+        shop.publish("orders", "stored", channel=channel)
+        with shop.subscribe(topic, **options) as orders:
+            shop.publish("orders", "new", channel=channel)
+            assert next(orders).text == first
+
+
 def test_a_node_is_only_durable_if_its_own_url_says_so(coordinator):
     with pytest.raises(Invalid, match=r"make the memory store durable: .* to the node's URL$"):
         node.subscribe("orders", oldest=True)

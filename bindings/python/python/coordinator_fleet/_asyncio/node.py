@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Generator, Iterable
+from types import EllipsisType
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from .._core import queries, streams
@@ -119,8 +120,8 @@ class Node(
         self,
         topic: str | Iterable[str],
         *,
-        after: str | None = None,
-        oldest: bool = False,
+        after: str | EllipsisType | None = ...,
+        oldest: bool | None = None,
         others_only: bool = False,
         capacity: int | None = None,
         channel: bool = False,
@@ -131,9 +132,10 @@ class Node(
 
         Args:
             topic: The topic's name within the group, or a list of names to merge into one stream.
-                A list can't be combined with `after` or `oldest`.
-            after: Resumes after the message with this cursor. Requires a durable bus.
-            oldest: Whether to replay all stored messages if `after` is `None`. Requires a durable
+                A list can't be combined with a cursor or `oldest`.
+            after: Resumes after the message with this cursor. Requires a durable bus. `None` means
+                that you have no cursor yet, so one durable topic starts at its oldest message.
+            oldest: Whether to replay all stored messages if there is no cursor. Requires a durable
                 bus.
             others_only: Whether to skip this node's own messages.
             capacity: How many unread messages to buffer for each topic. Defaults to as many as fit

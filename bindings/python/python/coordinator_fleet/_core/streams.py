@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable
+from types import EllipsisType
 from typing import Any, Generic, TypeVar
 
 from .errors import Invalid
@@ -89,10 +90,15 @@ def leader(name: str, voters: Voters | None, **options: object) -> Source[Leader
 
 
 def topic(
-    name: str | Iterable[str], after: str | None, oldest: bool, **options: object
+    name: str | Iterable[str],
+    after: str | EllipsisType | None,
+    oldest: bool | None,
+    **options: object,
 ) -> Source[Message | Gap]:
     """Describe a subscription. A cursor takes precedence over `oldest`."""
-    start = {"after": after} if after is not None else "oldest" if oldest else None
+    # The bridge decides where a missing cursor starts, unless `oldest` does.
+    uses_cursor = after is not ... and (after is not None or oldest is None)
+    start = {"after": after} if uses_cursor else "oldest" if oldest else None
     if isinstance(name, Iterable) and not isinstance(name, str | bytes):
         return encode("open", topics={"topics": list(name), "start": start, **options}), _incoming
     return encode("open", topic={"topic": name, "start": start, **options}), _incoming
