@@ -31,8 +31,7 @@ use crate::server_info;
 use crate::session::{SILENT, Session, Target};
 use crate::store_error::StoreError;
 use notify_throttle::{NotifyThrottle, NotifyTime};
-use rows::FLUSHES;
-pub(super) use rows::{NewLogRow, topic_id};
+pub(super) use rows::{FLUSHES, NewLogRow, topic_id};
 
 /// The maximum number of queued bytes (U8). Beyond this, publishers wait until there is room or
 /// they are canceled.

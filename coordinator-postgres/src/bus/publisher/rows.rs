@@ -25,7 +25,7 @@ pub(super) const INSERT_ONE: &str = "insert into {schema}.log \
     values ($1, $2, $3, $4, $5, $6, $7, $8, $9)";
 
 /// A condition that makes an insert crash-safe regardless of session settings (U9).
-pub(super) const FLUSHES: &str = "case pg_catalog.current_setting('synchronous_commit') when 'off' \
+pub(in crate::bus) const FLUSHES: &str = "case pg_catalog.current_setting('synchronous_commit') when 'off' \
     then pg_catalog.set_config('synchronous_commit', 'local', true) else '' end is not null";
 /// A condition that enables warnings, which is how the server reports a canceled wait for the
 /// standby (I8).
