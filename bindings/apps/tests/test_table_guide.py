@@ -1,4 +1,4 @@
-"""Runs the table guide's Kysely and Drizzle consumers."""
+"""Runs the table guide's Kysely, Drizzle and TypeORM consumers."""
 
 import re
 
@@ -71,14 +71,47 @@ async function apply(tx, row) {
 """
 
 
-def test_a_failed_drizzle_handlers_late_branch_applies_nothing(start, postgres):
-    postgres.query(block("sql", "create table balances"))
-    setup, _ = block("js", "new pg.Pool").split("node.shards(")
+# Follows the guide's table of libraries. TypeORM only rejects a late query once it has released the
+# connection, so the branch wakes before that, as it would during the rollback.
+TYPEORM = """
+import { DataSource } from 'typeorm'
+const source = new DataSource({ type: 'postgres', url: process.env.DATABASE_URL })
+await source.initialize()
+source.subscribers.push({
+  async afterTransactionRollback() {
+    wake?.()
+    await late?.catch(() => {})
+  },
+})
+const write = (manager, row) => manager.query('update balances set cents = cents + $1', [row.cents])
+
+node.shards('balances', { count: 8 }, async shard => {
+  for await (const batch of shard.batches('events', { key: 'account' })) {
+    await source.transaction(async manager => {
+      const client = await manager.queryRunner.connect()
+      const handle = async ids => {
+        for (const row of await manager.query(READ, [ids])) await apply(manager, row)
+      }
+      await batch.claimIn(text => manager.query(text), handle, { client })
+    })
+  }
+})
+"""
+
+
+def drizzle_consumer():
     application = APPLICATIONS["drizzle-orm"].replace("const apply", "const write")
     # Closing the connection would stop the branch too.
-    consumer = block("js", "from 'drizzle-orm'").replace("release(true)", "release()")
-    program = "table-guide-late-branch.mjs"
-    (ROOT / program).write_text(setup + LATE_BRANCH + application + consumer)
+    return application + block("js", "from 'drizzle-orm'").replace("release(true)", "release()")
+
+
+@pytest.mark.parametrize("library", ["drizzle-orm", "typeorm"])
+def test_a_failed_handlers_late_branch_applies_nothing(start, postgres, library):
+    postgres.query(block("sql", "create table balances"))
+    setup, _ = block("js", "new pg.Pool").split("node.shards(")
+    consumer = TYPEORM if library == "typeorm" else drizzle_consumer()
+    program = f"table-guide-late-branch-{library}.mjs"
+    (ROOT / program).write_text(setup + LATE_BRANCH + consumer)
 
     start(f"node {program}", DATABASE_URL=postgres.url)
     until(lambda: postgres.query("select cents from balances") != [0])

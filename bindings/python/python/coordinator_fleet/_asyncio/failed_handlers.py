@@ -14,6 +14,8 @@ from contextlib import asynccontextmanager, suppress
 from contextvars import Context, ContextVar
 from typing import Any, TypeVar
 
+from .._core.errors import Invalid
+
 T = TypeVar("T")
 
 # How long a failed handler's error waits for its connection, in seconds.
@@ -22,19 +24,26 @@ _INTERRUPT_TIMEOUT = 5
 # Marks the error of a handler that left tasks running.
 _HAS_STRAY_TASKS = "_coordinator_has_stray_tasks"
 
+
+class _Handler:
+    # Once the handler has failed, the SQLAlchemy session or connection that its tasks can't use.
+    forbidden: object = None
+
+
 # Identifies the enclosing handlers. A task inherits it from the code that starts it.
-_handlers: ContextVar[tuple[object, ...]] = ContextVar("coordinator_handlers", default=())
+_handlers: ContextVar[tuple[_Handler, ...]] = ContextVar("coordinator_handlers", default=())
 
 
 @asynccontextmanager
 async def guard(connection: object) -> AsyncIterator[None]:
     """Run a handler. If it fails, close `connection` if its tasks could still write to it.
 
-    Other failures leave it open, because the caller may record the error there.
+    Other failures leave it open, because the caller may record the error there. SQLAlchemy would
+    reopen a closed session, so it rejects the tasks' statements instead.
     """
     from .._core import drivers  # Many programs never need this.
 
-    handler, outer = object(), _handlers.get()
+    handler, outer = _Handler(), _handlers.get()
     _handlers.set((*outer, handler))
     try:
         yield
@@ -47,6 +56,7 @@ async def guard(connection: object) -> AsyncIterator[None]:
         finally:
             if is_busy or _has_tasks(handler, connection):
                 vars(error)[_HAS_STRAY_TASKS] = True
+                handler.forbidden = drivers.before_sqlalchemy_writes(connection, _reject_if_late)
                 await drivers.close_async(connection)
         raise
     else:
@@ -74,7 +84,16 @@ def _original(error: BaseException) -> BaseException:
     return error
 
 
-def _has_tasks(handler: object, connection: object) -> bool:
+def _reject_if_late(source: object, *_: object) -> None:
+    target = getattr(source, "session", source)
+    if any(handler.forbidden is target for handler in _handlers.get()):
+        raise Invalid(
+            "cannot run this statement, because it comes from a batch handler that has already "
+            "failed"
+        )
+
+
+def _has_tasks(handler: _Handler, connection: object) -> bool:
     # asyncpg cancels a statement that timed out from a task of its own.
     ignored = {asyncio.current_task(), *getattr(connection, "_cancellations", ())}
     tasks = asyncio.all_tasks() - ignored

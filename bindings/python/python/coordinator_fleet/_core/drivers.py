@@ -111,6 +111,26 @@ async def close_async(connection: Any) -> None:
         connection.pgconn.finish()  # `close` may only return the connection to its pool
 
 
+def before_sqlalchemy_writes(connection: Any, listener: Callable[..., None]) -> object:
+    """Make an asyncio SQLAlchemy session or connection call `listener` before it does any work.
+
+    Return the object that is passed to `listener`, or `None` for another kind of connection. A
+    statement that runs through a session passes a state whose `session` is that object.
+    """
+    sqlalchemy = "sqlalchemy.ext.asyncio"
+    if _is(connection, sqlalchemy, "async_scoped_session"):
+        connection = connection()
+    if _is(connection, sqlalchemy, "AsyncSession"):
+        target, names = connection.sync_session, ["do_orm_execute", "before_attach", "before_flush"]
+    elif _is(connection, sqlalchemy, "AsyncConnection"):
+        target, names = connection.sync_connection, ["before_cursor_execute"]
+    else:
+        return None
+    for name in names:
+        sys.modules["sqlalchemy.event"].listen(target, name, listener)  # ignores a duplicate
+    return target
+
+
 def describe_error(error: BaseException) -> Fields:
     """Find the server's error code and detail, which frameworks wrap in their own exceptions."""
     code = detail = None
