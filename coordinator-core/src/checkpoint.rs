@@ -16,13 +16,6 @@ use crate::time::NextChange;
 /// The maximum size of a position, in bytes.
 pub const MAX_POSITION_BYTES: usize = 64 * 1024;
 
-/// The keyspace of operators' requests to schedules, which every process with a schedule follows.
-pub const SCHEDULE_REQUESTS: &str = "coordinator:schedule-requests";
-
-/// The prefix of the keyspaces that hold schedules' records. A run's own writes are fenced by its
-/// lease, so even a store that must keep shards' fences can delete these checkpoints.
-pub const SCHEDULE_PREFIX: &str = "schedule/";
-
 /// A shard's progress, as an opaque string chosen by the application.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(Arc<str>);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::keyspace_kind::CHECKPOINT_PREFIX;
 use crate::names::Keyspace;
 use crate::numbers::ShardId;
 
@@ -11,8 +12,6 @@ pub const MAX_ITEM_NAME_BYTES: usize = 400;
 /// The maximum length of an item set's escaped name. The prefix and both names must fit in a
 /// keyspace name.
 const MAX_SET_NAME_BYTES: usize = 100;
-/// The prefix of the keyspaces that hold item checkpoints.
-pub const CHECKPOINT_PREFIX: &str = "$item/";
 
 /// The share of a document available to items. The rest is reserved for the member table.
 pub const ITEM_SET_BYTES: usize = 896 * 1024;
@@ -57,12 +56,6 @@ pub fn item_checkpoint(set: &Keyspace, item: &str) -> (Keyspace, ShardId) {
     // Slots are reused, so the location depends only on the names (N3).
     let keyspace = format!("{CHECKPOINT_PREFIX}{}/{item}", escape(set));
     (keyspace.into(), ShardId::new(0))
-}
-
-/// Returns the item set and the item whose checkpoint is in `keyspace`, if any.
-pub fn checkpoint_item(keyspace: &str) -> Option<(Keyspace, &str)> {
-    let (set, item) = keyspace.strip_prefix(CHECKPOINT_PREFIX)?.split_once('/')?;
-    Some((set.replace("%2F", "/").replace("%25", "%").into(), item))
 }
 
 fn escape(set: &Keyspace) -> String {

@@ -53,6 +53,7 @@ mod frame;
 mod guarantees;
 mod guard;
 mod items;
+mod keyspace_kind;
 mod lock;
 pub mod machine;
 mod member;
@@ -135,14 +136,17 @@ pub use urls::without_passwords;
 /// semver.
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::checkpoint::{SCHEDULE_PREFIX, SCHEDULE_REQUESTS};
     pub use crate::controls::{ControlRecord, Restart, work_in};
     pub use crate::document::resizing::{RESIZE_UNFINISHED, resize_placeholder, resizing_from};
     pub use crate::document::{Evidence, HOLDING_FORMATS, IllegalStep};
     pub use crate::excerpt::excerpt;
     pub use crate::items::{
-        CHECKPOINT_PREFIX, ITEM_SET_BYTES, ItemList, MAX_ITEM_NAME_BYTES, check_item,
-        check_item_set, checkpoint_item, item_bytes, item_checkpoint,
+        ITEM_SET_BYTES, ItemList, MAX_ITEM_NAME_BYTES, check_item, check_item_set, item_bytes,
+        item_checkpoint,
+    };
+    pub use crate::keyspace_kind::{
+        CHECKPOINT_PREFIX, FAILURE_REPORTS, HISTORY_PREFIX, KeyspaceKind, SCHEDULE_PREFIX,
+        SCHEDULE_REQUESTS,
     };
     pub use crate::lock::STORE_KEY;
     pub use crate::lock::first_change;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use coordinator_backend_kit::StoreError;
-use coordinator_core::__private::percent_decoded;
+use coordinator_core::__private::{KeyspaceKind, percent_decoded};
 use coordinator_core::{Group, Key, Keyspace, MemberId, ShardId, StoreId};
 use sha2::{Digest as _, Sha256};
 
@@ -107,13 +107,12 @@ impl Address {
         let (keyspace, shard) = rest.strip_prefix("shard/")?.rsplit_once('/')?;
         let group = Group::new(percent_decoded(group)?);
         let checkpoint = Self::checkpoint(&group, &keyspace.into(), Some(shard.parse().ok()?));
-        let assignment_keyspace =
-            match keyspace.strip_prefix("$item/").and_then(|rest| rest.split_once('/')) {
-                Some((set, _)) => percent_decoded(set)?,
-                None => keyspace.to_owned(),
-            };
+        let assignment_keyspace = match KeyspaceKind::of(keyspace) {
+            KeyspaceKind::Item { set, .. } => set,
+            _ => keyspace.into(),
+        };
         Some(ShardAddresses {
-            assignment: Self::assignment(&group, &assignment_keyspace.into()),
+            assignment: Self::assignment(&group, &assignment_keyspace),
             checkpoint,
         })
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator_backend_kit::CheckpointRequests;
-use coordinator_core::__private::SCHEDULE_PREFIX;
+use coordinator_core::__private::KeyspaceKind;
 use coordinator_core::rules::CheckpointRecord;
 use coordinator_core::{
     Checkpoint, CheckpointKeyspaces, FencingToken, Group, Keyspace, Load, Save, ShardId, StoreTime,
@@ -105,7 +105,7 @@ impl CheckpointRequests for Checkpoints {
         up_to: FencingToken,
     ) -> StoreResult<Option<bool>> {
         // Any other fence may also guard the application's writes.
-        if !keyspace.as_str().starts_with(SCHEDULE_PREFIX) {
+        if KeyspaceKind::of(keyspace.as_str()).schedule().is_none() {
             return Ok(None);
         }
         let address = Address::checkpoint(group, keyspace, Some(shard));

@@ -6,7 +6,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use coordinator_core::__private::{checkpoint_item, excerpt, explain_masked_url};
+use coordinator_core::__private::{KeyspaceKind, excerpt, explain_masked_url};
 use coordinator_core::{
     BoxError, Group, Guarantee, Key, Keyspace, LockError, Lost, MemberId, ShardId, with_causes,
 };
@@ -294,9 +294,9 @@ pub enum SaveError {
 
 /// Names the shard or item that a checkpoint belongs to.
 fn checkpoint_owner(keyspace: &Keyspace, shard: ShardId) -> String {
-    match checkpoint_item(keyspace.as_str()) {
-        Some((set, item)) => format!("item `{item}` in `{set}`"),
-        None => format!("shard {shard} in `{keyspace}`"),
+    match KeyspaceKind::of(keyspace.as_str()) {
+        KeyspaceKind::Item { set, item } => format!("item `{item}` in `{set}`"),
+        _ => format!("shard {shard} in `{keyspace}`"),
     }
 }
 

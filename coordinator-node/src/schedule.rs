@@ -275,7 +275,8 @@ impl Schedule {
     /// # Errors
     /// - [`AcquireError::Rejected`] if a setting is invalid, or the store rejects the lease at startup.
     /// - [`AcquireError::MissingPart`] if the backend lacks `locks` or `checkpoints`.
-    /// - [`RunError::Work`] if the checkpoint is rejected or unreadable at startup.
+    /// - [`RunError::Work`] if the checkpoint is rejected or unreadable at startup, or belongs to a
+    ///   keyspace named `schedule/NAME`.
     /// - [`RunError::Lost`] if the work exceeds its drain timeout during shutdown.
     pub async fn run<F, Fut>(self, work: F) -> Result<(), RunError>
     where

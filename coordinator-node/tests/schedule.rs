@@ -7,6 +7,7 @@ mod early;
 mod edits;
 mod fleet;
 mod minimal_store;
+mod names;
 mod operators;
 mod random;
 mod recovery;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinator_backend_kit::{AssignmentRequests, Refusal};
-use coordinator_core::__private::checkpoint_item;
+use coordinator_core::__private::KeyspaceKind;
 use coordinator_core::{
     Bytes, Document, Epoch, FencingToken, Group, Keyspace, PlannerFence, StoredDocument, Swap,
     Swapped, scoped,
@@ -33,7 +33,7 @@ const SWAP: &str = "select verdict, number, living \
 
 /// Returns a keyspace's row ID, which is also its notification subject.
 pub(crate) fn keyspace_id(group: &Group, keyspace: &Keyspace) -> Uuid {
-    if checkpoint_item(keyspace.as_str()).is_some() {
+    if let KeyspaceKind::Item { .. } = KeyspaceKind::of(keyspace.as_str()) {
         // An item has no assignment row to look its ID up in, so use a hash that the SQL function
         // `item_checkpoint_id` can compute too (N3).
         let digest = Sha256::digest(format!("{group}\0{keyspace}"));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator_backend_kit::CheckpointRequests;
-use coordinator_core::__private::SCHEDULE_PREFIX;
+use coordinator_core::__private::KeyspaceKind;
 use coordinator_core::{
     Checkpoint, CheckpointKeyspaces, FencingToken, Group, Keyspace, Load, Position, Save, ShardId,
     StoreTime, StoredCheckpoint,
@@ -196,7 +196,7 @@ impl CheckpointRequests for Checkpoints {
         up_to: FencingToken,
     ) -> Result<Option<bool>, StoreError> {
         // Any other fence may also guard the application's writes.
-        if !keyspace.as_str().starts_with(SCHEDULE_PREFIX) {
+        if KeyspaceKind::of(keyspace.as_str()).schedule().is_none() {
             return Ok(None);
         }
         let parameters: [&dyn Param; _] =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use coordinator_backend_kit::{CheckpointRequests, StoreError};
-use coordinator_core::__private::SCHEDULE_PREFIX;
+use coordinator_core::__private::KeyspaceKind;
 use coordinator_core::{
     Checkpoint, CheckpointKeyspaces, FencingToken, Group, Keyspace, Load, Position, Save, ShardId,
     StoreTime, StoredCheckpoint,
@@ -137,7 +137,7 @@ impl CheckpointRequests for Requests {
         up_to: FencingToken,
     ) -> Result<Option<bool>, StoreError> {
         // Any other fence may also guard the application's writes.
-        if !keyspace.as_str().starts_with(SCHEDULE_PREFIX) {
+        if KeyspaceKind::of(keyspace.as_str()).schedule().is_none() {
             return Ok(None);
         }
         let args = vec![shard.to_string().into(), up_to.to_string().into()];

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::{StoreError, check_position};
-use coordinator_core::__private::checkpoint_item;
+use coordinator_core::__private::KeyspaceKind;
 use coordinator_core::{
     FencingToken, Key, Lease, LeaseGuard, LockError, Lost, ShardGuard, StoreId,
 };
@@ -253,9 +253,9 @@ impl FencedWrites<'_> {
             let mut keys = match shard {
                 Some((keyspace, _)) => vec![
                     checkpoints_key(&tag, keyspace),
-                    match checkpoint_item(keyspace) {
-                        Some((set, _)) => assignment_key(&tag, set.as_str()),
-                        None => assignment_key(&tag, keyspace),
+                    match KeyspaceKind::of(keyspace) {
+                        KeyspaceKind::Item { set, .. } => assignment_key(&tag, set.as_str()),
+                        _ => assignment_key(&tag, keyspace),
                     },
                 ],
                 None => vec![lease_key(&tag, &lease.key); 2],

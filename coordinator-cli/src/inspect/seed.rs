@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
-use coordinator_core::__private::{
-    CHECKPOINT_PREFIX, SCHEDULE_PREFIX, check_item, check_item_set, item_checkpoint,
-};
+use coordinator_core::__private::{KeyspaceKind, check_item, check_item_set, item_checkpoint};
 use coordinator_core::{FencingToken, Keyspace, Position, StoredCheckpoint};
 use coordinator_node::{Operator, Work};
 
@@ -69,11 +67,7 @@ pub(super) async fn seed(
     selected: Vec<Work>,
     position: Option<&Position>,
 ) -> Result<BTreeMap<Work, Option<Position>>> {
-    let reserved = ["coordinator:", CHECKPOINT_PREFIX, SCHEDULE_PREFIX];
-    ensure!(
-        !reserved.iter().any(|prefix| keyspace.as_str().starts_with(prefix)),
-        "the name `{keyspace}` is reserved"
-    );
+    KeyspaceKind::of(keyspace.as_str()).check_new().map_err(anyhow::Error::msg)?;
 
     let location = |work: &Work| match work {
         Work::Shard(shard) => (keyspace.clone(), *shard),

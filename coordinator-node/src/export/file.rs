@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek as _, Write};
 
-use coordinator_core::__private::{SCHEDULE_PREFIX, excerpt};
+use coordinator_core::__private::{KeyspaceKind, excerpt};
 use coordinator_core::NUMBER_LIMIT;
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use jiff::Timestamp;
@@ -91,7 +91,7 @@ impl ExportFile {
             if let Record::Checkpoint(entry) = record?
                 && entry.position.is_some()
             {
-                names.extend(entry.keyspace.strip_prefix(SCHEDULE_PREFIX).map(str::to_owned));
+                names.extend(KeyspaceKind::of(&entry.keyspace).schedule().map(str::to_owned));
             }
         }
         Ok(names)
@@ -174,10 +174,14 @@ impl Contents {
             Record::Checkpoint(entry) => {
                 self.checkpoint_records += 1;
                 self.high_water_mark = self.high_water_mark.max(entry.fence);
-                if entry.keyspace.starts_with(SCHEDULE_PREFIX) {
-                    summary.schedules += u64::from(entry.position.is_some());
-                } else if !entry.keyspace.starts_with("coordinator:") {
-                    summary.checkpoints += 1;
+                match KeyspaceKind::of(&entry.keyspace) {
+                    KeyspaceKind::Application | KeyspaceKind::Item { .. } => {
+                        summary.checkpoints += 1;
+                    }
+                    KeyspaceKind::Schedule(_) => {
+                        summary.schedules += u64::from(entry.position.is_some());
+                    }
+                    KeyspaceKind::Informational | KeyspaceKind::Internal => {}
                 }
             }
             Record::End { .. } => {}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::time::Duration;
 
-use coordinator_core::__private::{CHECKPOINT_PREFIX, ControlRecord, SCHEDULE_PREFIX};
+use coordinator_core::__private::{ControlRecord, KeyspaceKind};
 use coordinator_core::{
     AssignmentError, Bytes, Epoch, FencingToken, Keyspace, LockError, Position, ShardId,
     StoreChange, StoredCheckpoint, Swap, Swapped,
@@ -260,8 +260,10 @@ impl Import<'_> {
                 }
                 None => {
                     // Only these can be deleted from a source.
-                    let is_deletable =
-                        name.starts_with(CHECKPOINT_PREFIX) || name.starts_with(SCHEDULE_PREFIX);
+                    let is_deletable = matches!(
+                        KeyspaceKind::of(name),
+                        KeyspaceKind::Item { .. } | KeyspaceKind::Schedule(_)
+                    );
                     is_deletable && found.fence.get() <= self.file.contents.high_water_mark
                 }
             };

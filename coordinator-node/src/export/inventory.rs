@@ -2,19 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use coordinator_core::__private::{SCHEDULE_PREFIX, checkpoint_item};
+use coordinator_core::__private::KeyspaceKind;
 use coordinator_core::{CheckpointError, Controls};
 use futures_util::FutureExt as _;
 
 use super::Result;
 use super::error::listed;
 use super::store::Store;
-use crate::runtime::{failure_reports, history};
 use crate::schedule::relocation::paused_schedules;
 
-/// Returns whether no work depends on a keyspace. Trying out a lock or an election writes to these.
+/// Returns whether no work depends on a keyspace.
 pub(super) fn is_informational(keyspace: &str) -> bool {
-    keyspace.starts_with(history::KEYSPACE_PREFIX) || keyspace == failure_reports::KEYSPACE
+    KeyspaceKind::of(keyspace) == KeyspaceKind::Informational
 }
 
 /// Names everything that keeps a group from counting as unused.
@@ -34,12 +33,11 @@ pub(super) async fn describe(
     let mut progress = BTreeSet::new();
     let mut schedules = Vec::new();
     for name in keyspaces(store).await? {
-        if let Some(schedule) = name.strip_prefix(SCHEDULE_PREFIX) {
-            schedules.push(schedule.to_owned());
-        } else if let Some((set, _)) = checkpoint_item(&name) {
-            progress.insert(set.to_string());
-        } else if !name.starts_with("coordinator:") {
-            progress.insert(name);
+        match KeyspaceKind::of(&name) {
+            KeyspaceKind::Application => progress.extend([name]),
+            KeyspaceKind::Item { set, .. } => progress.extend([set.to_string()]),
+            KeyspaceKind::Schedule(schedule) => schedules.push(schedule.to_owned()),
+            KeyspaceKind::Informational | KeyspaceKind::Internal => {}
         }
     }
 
@@ -68,7 +66,7 @@ pub(super) async fn paused_except(
     let keyspaces = keyspaces(store).await?;
     let schedules: Vec<_> = keyspaces
         .iter()
-        .filter_map(|name| name.strip_prefix(SCHEDULE_PREFIX))
+        .filter_map(|name| KeyspaceKind::of(name).schedule())
         .filter(|name| !excluded.contains(*name))
         .map(str::to_owned)
         .collect();

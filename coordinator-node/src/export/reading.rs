@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use coordinator_backend_kit::safe_name;
-use coordinator_core::__private::{checkpoint_item, item_checkpoint};
+use coordinator_core::__private::{KeyspaceKind, item_checkpoint};
 use coordinator_core::{CheckpointError, CheckpointKeyspaces, Document, Keyspace, StoreTime};
 
 use super::error::StateError;
@@ -114,7 +114,8 @@ fn has_unrecorded_loss(time: StoreTime) -> bool {
 
 /// Groups the keyspaces of items, which have one checkpoint each. Any other keyspace can be large.
 pub(super) fn batches(names: &[Keyspace]) -> Vec<&[Keyspace]> {
-    let is_item = |name: &Keyspace| checkpoint_item(name.as_str()).is_some();
+    let is_item =
+        |name: &Keyspace| matches!(KeyspaceKind::of(name.as_str()), KeyspaceKind::Item { .. });
     names
         .chunk_by(|one, next| is_item(one) && is_item(next))
         .flat_map(|run| run.chunks(CONCURRENCY))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::time::Duration;
 
-use coordinator_core::__private::{ControlRecord, checkpoint_item};
+use coordinator_core::__private::{ControlRecord, KeyspaceKind};
 use coordinator_core::{
     AssignmentError, AssignmentStore, CheckpointError, CheckpointKeyspaces, CheckpointStore,
     Clock as _, Controls, ErrorKind, FencingToken, Group, Keyspace, LockBackend, LockError,
@@ -155,7 +155,7 @@ impl<'a> Store<'a> {
 
     pub(super) async fn list(&self, keyspace: &Keyspace) -> Result<Checkpoints> {
         let store = self.checkpoints;
-        if checkpoint_item(keyspace.as_str()).is_none() {
+        if !matches!(KeyspaceKind::of(keyspace.as_str()), KeyspaceKind::Item { .. }) {
             return self.call(|| store.list(self.group, keyspace), CheckpointError::kind).await;
         }
         // An item only has this shard (N3), and on Kubernetes a listing scans every Lease.

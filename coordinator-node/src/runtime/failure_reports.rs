@@ -16,7 +16,7 @@ use coordinator_core::{
 use crate::runtime::pages::{MAX_PAGE_BYTES, Page, Pages};
 use crate::runtime::{fields, redaction};
 
-pub(crate) const KEYSPACE: &str = "coordinator:failures";
+pub(crate) const KEYSPACE: &str = coordinator_core::__private::FAILURE_REPORTS;
 const BUCKETS: NonZeroU16 = NonZeroU16::new(16).expect("not zero");
 
 /// How long a failure stays published once the work has left its member.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
+use coordinator_core::__private::HISTORY_PREFIX;
 use coordinator_core::{Backoff, CheckpointError, CheckpointStore, ErrorKind, Group, ShardId};
 use rand::rngs::StdRng;
 use tokio::sync::Notify;
@@ -22,7 +23,6 @@ use crate::runtime::recovery::Recovery;
 
 pub use self::entry::HistoryEntry;
 
-pub(crate) const KEYSPACE_PREFIX: &str = "coordinator:history:";
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 const LEDGERS: [Ledger; 3] = [
@@ -146,7 +146,7 @@ async fn append(
 }
 
 fn pages<'a>(store: &'a dyn CheckpointStore, group: &'a Group, kind: &str) -> Pages<'a> {
-    Pages::new(store, group, &format!("{KEYSPACE_PREFIX}{kind}"))
+    Pages::new(store, group, &format!("{HISTORY_PREFIX}{kind}"))
 }
 
 /// Reads all entries, oldest first.

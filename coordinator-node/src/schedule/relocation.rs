@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use coordinator_core::__private::KeyspaceKind;
 use coordinator_core::{CheckpointError, CheckpointStore, Group, Keyspace, Position};
 use futures_util::future::try_join_all;
 use jiff::Timestamp;
@@ -27,7 +28,7 @@ pub(crate) enum Relocation {
 impl Relocation {
     /// Returns the position unchanged unless it is a schedule's record, which is also redacted.
     pub(crate) fn apply(self, keyspace: &str, position: Position) -> Position {
-        if !keyspace.starts_with(PREFIX) {
+        if KeyspaceKind::of(keyspace).schedule().is_none() {
             return position;
         }
         let Ok(old) = Record::decode_verbatim(&position) else {
@@ -86,7 +87,7 @@ impl Merge {
         copied: Option<Position>,
         found: Option<Position>,
     ) -> Option<Position> {
-        let (Some(name), Some(found)) = (keyspace.strip_prefix(PREFIX), found) else {
+        let (Some(name), Some(found)) = (KeyspaceKind::of(keyspace).schedule(), found) else {
             return copied;
         };
         let found = Relocation::Leaving(self.intact_since).apply(keyspace, found);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{
-    BoxError, CheckpointError, CheckpointStore, ErrorKind, Keyspace, Member, Position,
+    BoxError, CheckpointError, CheckpointStore, Document, ErrorKind, Keyspace, Member, Position,
 };
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
@@ -132,6 +132,37 @@ impl Scheduler {
         Ok(record)
     }
 
+    /// Fails if the record would be shard 0 of an application's keyspace, which an earlier release
+    /// has created (C1). Call this before claiming the record, which would fence off that shard's owner.
+    pub(super) async fn check_name_is_free(&self) -> Result<(), BoxError> {
+        let context = &self.node.context;
+        // Such keyspaces can't be created any more, so only the first read needs this.
+        let is_first = !self.decode_recovery.has_started();
+        let Some(store) = context.backend.assignments.as_deref().filter(|_| is_first) else {
+            return Ok(());
+        };
+        let mut backoff = context.retry_backoff();
+        let stored = loop {
+            match context.load_document(store, &self.keyspace, context.now()).await {
+                Ok(stored) => break stored,
+                // A process that only runs schedules needs no access to assignments.
+                Err(error) if error.kind() == ErrorKind::Rejected => break None,
+                Err(error) => self.request_recovery.failed(error.kind(), &error),
+            }
+            sleep(backoff.next(&mut context.fork_random())).await;
+        };
+        let document = stored.map(|stored| Document::decode(stored.epoch, &stored.document));
+        match document {
+            // An item set has its checkpoints under other names.
+            Some(document) if !document.as_ref().is_ok_and(Document::is_item_set) => Err(format!(
+                "keyspace `{}` uses the checkpoint that this schedule needs; rename the schedule",
+                self.keyspace
+            )
+            .into()),
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn is_stopped(&self) -> bool {
         // A shared future wakes all of its clones, so this poll doesn't displace another waker.
         let stop = tokio::task::unconstrained(self.stop.clone());
@@ -214,7 +245,11 @@ impl Scheduler {
         let is_fatal = || !self.views.can_list() || !self.request_recovery.has_started();
         let stored = self.retry_unless(is_fatal, peek).await?;
         self.views.record_listing();
-        self.decode(stored.and_then(|stored| stored.position).as_ref())
+        let position = stored.and_then(|stored| stored.position);
+        if position.is_none() {
+            Box::pin(self.check_name_is_free()).await?;
+        }
+        self.decode(position.as_ref())
     }
 
     /// Retries a leader's idempotent request until it succeeds, or is rejected at startup (T9). A

@@ -1,5 +1,6 @@
 //! A summary of a schedule that can be read from its checkpoint alone.
 
+use coordinator_core::__private::KeyspaceKind;
 use coordinator_core::{
     Backend, CheckpointError, FencingToken, Group, Keyspace, MemberId, Position,
 };
@@ -73,7 +74,7 @@ impl ScheduleState {
     /// Parses the state from a checkpoint. Returns `None` if the checkpoint doesn't belong to a
     /// schedule.
     pub fn from_checkpoint(keyspace: &Keyspace, position: &Position) -> Option<Self> {
-        let name = keyspace.as_str().strip_prefix(PREFIX)?;
+        let name = KeyspaceKind::of(keyspace.as_str()).schedule()?;
         Some(Self::new(name, Record::decode(position).ok()?))
     }
 

@@ -37,6 +37,7 @@ impl<'a> Writer<'a> {
     pub(super) fn load(&mut self) -> Precompiled<'_, Result<Option<Record>, BoxError>> {
         Precompiled::new(async move {
             let scheduler = self.scheduler;
+            scheduler.check_name_is_free().await?;
             let token = self.token();
             let group = &scheduler.node.context.group;
             let load = || scheduler.store.load(group, &scheduler.keyspace, SHARD, token);

@@ -29,9 +29,13 @@ begin
         from {schema}.assignment as a
         where a.epoch is not null and a.group_name <> 'coordinator:controls';
 
-    create or replace view {schema}.shards as
+    -- Leaves out our own records, as `KeyspaceKind` classifies them. A `schedule/` keyspace that has
+    -- an assignment is the application's. The barrier keeps a query's casts away from the other rows.
+    create or replace view {schema}.shards with (security_barrier) as
         select c.group_name, c.keyspace, c.shard, c.position, c.saved_at, c.fence as token
-        from {schema}.checkpoint as c;
+        from {schema}.checkpoint as c
+        where c.keyspace not like 'coordinator:%' and (c.keyspace not like 'schedule/%' or exists (
+            select from {schema}.assignment as a where a.id = c.keyspace_id and a.epoch is not null));
 
     -- A document still names the last owners after the fleet has stopped, so only live members count.
     create or replace view {schema}.owners as
@@ -46,7 +50,8 @@ begin
                 and m.expires_at > statement_timestamp()
         where a.epoch is not null and a.group_name <> 'coordinator:controls';
 exception when lock_not_available then
-    -- A running backup locks the views. Since version 3, the installed ones return the same rows.
+    -- A running backup can lock the views. Since version 3, the installed ones return the same rows,
+    -- except that `shards` also has our own records.
     if installed < 3 then
         raise;
     end if;

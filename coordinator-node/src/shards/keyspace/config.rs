@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::__private::{check_item_set, checkpoint_item};
+use coordinator_core::__private::{KeyspaceKind, check_item_set};
 use coordinator_core::{Keyspace, Layout, Routing, Sticky, Strategy};
 
 use super::Handoff;
@@ -43,7 +43,8 @@ pub enum OnError {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ShardConfig {
-    /// The keyspace's name, 1 to 512 bytes long.
+    /// The keyspace's name, 1 to 512 bytes long. Names that start with `coordinator:`, `schedule/` or
+    /// `$item/` are reserved.
     pub name: Keyspace,
     /// The number of shards, from 1 to 65,535. Defaults to 256. To resize a keyspace, you must stop
     /// its members, so choose more shards than you will ever have members. Ignored in the dense layout.
@@ -183,8 +184,10 @@ impl ShardConfig {
             items.check()?;
         }
         self.name.check().map_err(|error| error.to_string())?;
-        if checkpoint_item(self.name.as_str()).is_some() {
-            return Err("names like `$item/SET/NAME` are reserved for item checkpoints".into());
+        let kind = KeyspaceKind::of(self.name.as_str());
+        // Whether such a keyspace is new only shows once its assignment has been read.
+        if kind.schedule().is_none() {
+            kind.check_new()?;
         }
         if layout == (Layout::Fixed { shards: 0 }) {
             return Err("shard count must be between 1 and 65535, got 0".into());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_backend_kit::Mutex;
+use coordinator_core::__private::KeyspaceKind;
 use coordinator_core::{AssignmentStore, BoxError, Document, Keyspace, Layout, check_ttl};
 
 use super::ShardConfig;
@@ -124,7 +125,11 @@ impl Service {
                 stored = load => stored,
             };
             match stored {
-                Ok(None) => return Ok(()),
+                Ok(None) => {
+                    return KeyspaceKind::of(name)
+                        .check_new()
+                        .map_err(|error| rejected(error.into()));
+                }
                 Ok(Some(stored)) => {
                     let document = Document::decode(stored.epoch, &stored.document)
                         .map_err(|error| rejected(error.into()))?;

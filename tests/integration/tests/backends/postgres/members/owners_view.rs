@@ -1,6 +1,9 @@
 //! Compares the `owners` view with the documents that it decodes.
 
-use coordinator_core::{Document, Epoch, FencingToken, Layout, Routing, Slot, Swap, Swapped};
+use coordinator_core::{
+    Document, Epoch, FencingToken, Layout, Position, Routing, ShardId, Slot, StoredCheckpoint,
+    Swap, Swapped,
+};
 use coordinator_harness::{Schema, fresh_schema};
 use coordinator_node::Node;
 use tokio::sync::mpsc;
@@ -70,6 +73,33 @@ async fn items_are_shown_with_the_tokens_that_their_work_received() {
     assert_eq!(owners(&client, &schema).await, expected);
     node.shutdown().await.unwrap();
     service.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn the_shards_view_only_shows_the_applications_checkpoints() {
+    let Some(schema) = fresh_schema() else { return };
+    let (backend, _, client) = backend(&schema).await;
+    let (group, token, shard) = ("fleet".into(), FencingToken::new(1), ShardId::new(0));
+    // An earlier release could create this keyspace.
+    let swap = Swap::new("fleet".into(), "schedule/mine".into(), token, "{}".into());
+    backend.assignments.unwrap().swap(&swap).await.unwrap();
+    let checkpoints = backend.checkpoints.unwrap();
+    for (keyspace, position) in [
+        ("orders", "1"),
+        ("$item/tenants/acme", "2"),
+        ("schedule/mine", "3"),
+        ("schedule/report", "{}"),
+        ("coordinator:source:0123456789abcdef", "{}"),
+    ] {
+        let stored = StoredCheckpoint { fence: token, position: Some(Position::new(position)) };
+        assert!(checkpoints.replace(&group, &keyspace.into(), shard, &stored).await.unwrap());
+    }
+    let query = format!(
+        "select array_agg(position::bigint order by position) from {}.shards \
+         where position::bigint > 0",
+        schema.name()
+    );
+    assert_eq!(client.query_one(&query, &[]).await.unwrap().get::<_, Vec<i64>>(0), [1, 2, 3]);
 }
 
 #[tokio::test]
