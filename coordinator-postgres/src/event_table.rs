@@ -30,7 +30,7 @@ pub use self::identity::{Partitioning, TableIdentity};
 pub use self::lag::{Lag, LagProbe};
 use self::poller::Poller;
 pub use self::reader::ShardReader;
-pub use self::retries::FailedRow;
+pub use self::retries::{FailedBatch, FailedRow};
 pub use self::statement::BatchStatement;
 use crate::connections::Connections;
 

@@ -219,7 +219,7 @@ impl<H: ShardGuard + ?Sized> SaveIn for H {}
 async fn call(tx: &mut impl PgTx, statement: FenceStatement) -> Result<Option<String>, FenceError> {
     let params: Vec<_> =
         statement.parameters().iter().map(|param| param as &dyn PortableParam).collect();
-    let row = query_one(tx, statement.sql(), &params).await;
+    let row = query_one(tx, statement.__query(), &params).await;
     row.and_then(|row| row.try_get(1)).map_err(|error| {
         let server_error = error.server_error();
         let code = server_error.map(|error| error.code.to_owned());

@@ -229,7 +229,7 @@ pub use transaction::PgTx;
 pub mod __private {
     use crate::PostgresConfig;
     pub use crate::event_table::{
-        FailedRow, Lag, LagProbe, Partitioning, ShardReader, TableIdentity,
+        FailedBatch, FailedRow, Lag, LagProbe, Partitioning, ShardReader, TableIdentity,
     };
     pub use crate::session::split_parameters;
 

@@ -76,7 +76,11 @@ export class Shard extends CheckpointedLease {
     this.count = count
   }
 
-  /** Returns whether `key` hashes to this shard. Every language uses the same hash. */
+  /**
+   * Returns whether `key` hashes to this shard. Every language uses the same hash.
+   *
+   * @throws {InvalidError} If the shard reads `batches` by `key`, which uses another hash.
+   */
   owns(key: string): boolean {
     return ownsKey(this, key)
   }

@@ -11,8 +11,8 @@ import { POSTGRES, postgresClient, usePostgres } from './support/stores.mjs'
 
 const START = 2n ** 60n + 1n
 
-/** Creates a table with three rows, and runs `work` once on the only shard. */
-async function consume(t, work, options) {
+/** Creates a table with three rows, and runs `work` on each shard until one has finished. */
+async function consume(t, work, { count = 1, ...options } = {}) {
   const { admin, schema } = await usePostgres(t)
   const node = await t.connect(options)
   const db = await postgresClient(t)
@@ -22,7 +22,7 @@ async function consume(t, work, options) {
   await admin.query(`insert into ${table} (account) values ('a'), (null), ('b')`)
   await new Promise((resolve, reject) => {
     const run = shard => work({ shard, db, table, node, admin }).then(resolve, reject)
-    node.shards('balances', { count: 1 }, run)
+    node.shards('balances', { count }, run)
   })
 }
 
@@ -220,6 +220,17 @@ test('a handler that commits or fails applies nothing', POSTGRES, t =>
     assert.equal(await batch.claimIn(db, ids => ids.length), 3)
     await db.query('commit')
   }),
+)
+
+test('owns fails on a shard that reads batches by key', POSTGRES, t =>
+  consume(
+    t,
+    async ({ shard, table }) => {
+      await next(shard.batches(table, { key: 'account' }))
+      assert.throws(() => shard.owns('a'), /InvalidError.*`owns` uses another hash/)
+    },
+    { count: 2 },
+  ),
 )
 
 test('mistakes are explained', POSTGRES, t =>

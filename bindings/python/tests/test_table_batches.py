@@ -49,11 +49,11 @@ def sqlalchemy_url(driver):
     return re.sub(r"^\w+", f"postgresql+{driver}", setting("POSTGRES_URL"))
 
 
-def run(node, work):
-    """Run `work` once on the only shard, and return its result."""
+def run(node, work, count=1):
+    """Run `work` once on each shard, and return the first result."""
     results = Queue()
 
-    @node.shards("balances", count=1)
+    @node.shards("balances", count=count)
     def consume(shard):
         try:
             results.put(work(shard))
@@ -151,6 +151,17 @@ def test_a_pipeline_with_autocommit_needs_only_a_transaction(blocking, postgres,
 
     assert run(blocking, work) == 3
     assert postgres.execute(f"select count(*) from {table}").fetchone() == (0,)
+
+
+def test_owns_fails_on_a_shard_that_reads_batches_by_key(blocking, events):
+    table = events()
+
+    def work(shard):
+        next(shard.batches(table, key="account"))
+        with pytest.raises(Invalid, match="`owns` uses another hash"):
+            shard.owns("a")
+
+    run(blocking, work, count=2)
 
 
 def test_mistakes_are_explained(blocking, events):
@@ -299,6 +310,38 @@ async def test_a_failed_handlers_late_task_applies_nothing(node, postgres, event
     assert postgres.execute(f"select distinct applied from {table}").fetchall() == [(1,)]
     assert "KeyError: 'a bug'" in caplog.text
     assert "InterfaceError" not in caplog.text
+
+
+@pytest.mark.parametrize("kind", ["session", "connection"])
+async def test_a_failed_handlers_late_task_cannot_join_the_next_sqlalchemy_batch(
+    node, postgres, events, kind
+):
+    table, is_retrying = events(), asyncio.Event()
+    postgres.execute(f"alter table {table} add applied integer not null default 0")
+    apply = sqlalchemy.text(f"update {table} set applied = applied + 1")
+
+    async def late(db):
+        await is_retrying.wait()
+        await db.execute(apply)
+
+    async def work(shard):
+        batch = await anext(batches := shard.batches(table))
+        engine = create_async_engine(sqlalchemy_url("asyncpg"), poolclass=sqlalchemy.NullPool)
+        async with AsyncSession(engine) if kind == "session" else engine.connect() as db:
+            with pytest.raises(KeyError):
+                async with db.begin(), batch.claim_in(db):
+                    branch = asyncio.create_task(late(db))
+                    raise KeyError("a bug")
+            async with db.begin(), batch.claim_in(db):
+                is_retrying.set()
+                (outcome,) = await asyncio.gather(branch, return_exceptions=True)
+                await db.execute(apply)
+        await batches.aclose()
+        return outcome
+
+    outcome = await run_async(node, work)
+    assert postgres.execute(f"select distinct applied from {table}").fetchall() == [(1,)]
+    assert isinstance(outcome, Invalid) and "already failed" in str(outcome)
 
 
 @pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])

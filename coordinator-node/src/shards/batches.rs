@@ -4,12 +4,12 @@ use std::sync::{Arc, Weak};
 
 use coordinator_core::__private::excerpt;
 use coordinator_core::{Keyspace, Lease, LeaseGuard, Lost, ShardGuard, ShardId};
-use coordinator_postgres::__private::{FailedRow, ShardReader};
+use coordinator_postgres::__private::{FailedBatch, FailedRow, ShardReader};
 use coordinator_postgres::{Batch, BatchConfig, BatchError, EventTable};
 
 use super::OwnedShard;
 use super::checkpoint::watch_fence;
-use super::keyspace::ShardLease;
+use super::keyspace::{KeyHash, ShardLease};
 use super::poison::{FailedEvent, option};
 use super::table_source;
 use crate::lease::LeaseView;
@@ -33,8 +33,8 @@ impl OwnedShard {
     /// `docs/tables.md` in the repository has a complete program, and the table's requirements.
     ///
     /// # Errors
-    /// Returns [`BatchError::Rejected`] if a setting is invalid, or if this shard already consumes
-    /// another table.
+    /// Returns [`BatchError::Rejected`] if a setting is invalid, if this shard already consumes
+    /// another table, or if you pass a key after calling [`Self::owns`].
     ///
     /// # Example
     /// ```
@@ -79,6 +79,9 @@ impl OwnedShard {
             option("group", group.as_str())
         );
         let reader = ShardReader::new(table, config, guard, lease, group, self.count(), reset)?;
+        if reader.divides_by_key() {
+            self.lease.use_hash(KeyHash::Table).map_err(|problem| reader.rejected(problem))?;
+        }
         let reader = Arc::new(reader);
         let owner = Arc::downgrade(&self.lease);
         let state = self.lease.state.clone();
@@ -110,23 +113,31 @@ impl Batches {
     }
 }
 
-/// A row that was alone in its batch when the shard's work failed.
-pub(super) struct SuspectRow {
+/// The batch that the shard's work had claimed when it failed.
+pub(super) struct BatchFailure {
     reader: Arc<ShardReader>,
-    row: FailedRow,
+    batch: FailedBatch,
 }
 
 /// Makes the batch that the work has failed on come again smaller, if it had claimed one (C9).
-pub(super) fn shrink_failed_batch(lease: &ShardLease) -> Option<SuspectRow> {
+pub(super) fn shrink_failed_batch(lease: &ShardLease) -> Option<BatchFailure> {
     let reader = lease.served.table_readers.get(lease.id())?;
-    let row = reader.work_failed()?;
-    Some(SuspectRow { reader, row })
+    let batch = reader.work_failed()?;
+    Some(BatchFailure { reader, batch })
 }
 
-impl SuspectRow {
-    /// Logs the command that skips the row, if it has failed repeatedly.
+impl BatchFailure {
+    /// Returns whether the shard should stay, because a new owner would start again from the full
+    /// size, and repeat the effects of each batch that times out (C9).
+    pub(super) fn prevents_move(&self) -> bool {
+        self.batch.was_too_large
+    }
+
+    /// Logs the command that skips the batch's only row, if it has failed repeatedly.
     pub(super) fn log_if_repeated(&self, lease: &ShardLease) {
-        let FailedRow { id, checkpoint, failures } = &self.row;
+        let Some(FailedRow { id, checkpoint, failures }) = &self.batch.row else {
+            return;
+        };
         let event = FailedEvent {
             name: &format!("row {id} of `{}`", excerpt(self.reader.table())),
             failures: *failures,

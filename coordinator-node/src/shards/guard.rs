@@ -9,7 +9,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::bus::{ShardSubscription, ShardedTopic};
 use crate::lease::{LeaseState, impl_lease_guard};
 use crate::runtime::failures::{Listed, PanicReporter};
-use crate::shards::keyspace::ShardLease;
+use crate::shards::keyspace::{KeyHash, ShardLease};
 
 /// A guard for a shard this member owns, in a keyspace with a fixed shard count.
 ///
@@ -181,8 +181,24 @@ impl OwnedShard {
     }
 
     /// Returns `true` if `key` maps to this shard.
+    ///
+    /// # Panics
+    /// Panics if this is one of several shards that read a table's `batches` by key. Those use another
+    /// hash, so the result would be wrong. Each batch only has the shard's own rows anyway.
+    #[track_caller]
     pub fn owns(&self, key: impl AsRef<[u8]>) -> bool {
-        owns(&self.lease, key.as_ref())
+        match self.__try_owns(key.as_ref()) {
+            Ok(is_owned) => is_owned,
+            #[expect(clippy::panic, reason = "either result could make the caller drop events")]
+            Err(problem) => panic!("{problem}"),
+        }
+    }
+
+    /// Like [`Self::owns`], but returns the problem instead of panicking.
+    #[doc(hidden)]
+    pub fn __try_owns(&self, key: &[u8]) -> Result<bool, &'static str> {
+        self.lease.use_hash(KeyHash::Routing)?;
+        Ok(owns(&self.lease, key))
     }
 }
 

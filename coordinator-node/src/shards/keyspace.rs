@@ -22,4 +22,4 @@ pub(crate) use deferred_save::{DeferredSave, Unsaved};
 pub(crate) use losses::LossMark;
 pub(crate) use served::{ShardHandler, Stop};
 pub(crate) use service::{Keyspaces, Service};
-pub(crate) use shard_lease::{GrantId, ShardLease};
+pub(crate) use shard_lease::{GrantId, KeyHash, ShardLease};

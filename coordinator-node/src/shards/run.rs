@@ -159,9 +159,13 @@ where
                 return;
             }
             let failed_at = context.now();
-            // Box the row, so that it doesn't inflate the task of every healthy shard.
+            // Box the batch, so that it doesn't inflate the task of every healthy shard.
             #[cfg(feature = "postgres")]
-            let suspect = shrink_failed_batch(&lease).map(Box::new);
+            let batch = shrink_failed_batch(&lease).map(Box::new);
+            #[cfg(feature = "postgres")]
+            let can_move = G::CAN_MOVE && !batch.as_ref().is_some_and(|it| it.prevents_move());
+            #[cfg(not(feature = "postgres"))]
+            let can_move = G::CAN_MOVE;
             let progress = if self.config.on_error == OnError::Stop {
                 Progress::default()
             } else {
@@ -175,8 +179,8 @@ where
             warn!(%keyspace, %shard, item = lease.item.as_deref(), failures, %error, "shard work failed");
             // After progress, the row may have committed before the failure.
             #[cfg(feature = "postgres")]
-            if let Some(row) = suspect.filter(|_| !progress.is_made()) {
-                row.log_if_repeated(&lease);
+            if let Some(batch) = batch.filter(|_| !progress.is_made()) {
+                batch.log_if_repeated(&lease);
             }
             if self.config.on_error == OnError::Stop {
                 return self.fail(&lease, source);
@@ -201,7 +205,7 @@ where
             attempt.lose(LostCause::Released);
             recovered_at = context.now() + delay + RECOVERED_AFTER;
             lease.ticket.report(failure, Some(recovered_at));
-            if G::CAN_MOVE && lease.move_if_failing() {
+            if can_move && lease.move_if_failing() {
                 lease.state.until_drain(pending::<()>()).await;
                 return;
             }

@@ -27,17 +27,56 @@ begin
         execute format('select least(min(%1$I)::numeric + $2, $3) from %2$s where %1$I > $1',
             the_column, relation) into upto using after, max_scanned, bound;
     end if;
-    execute format(
-        'select array(select %1$I from %2$s where %1$I > $1 and %1$I <= $2 and %3$s order by 1 limit $3)',
-        the_column, relation,
-        {schema}.shard_filter(relation, key_column, expression, its_shard, shard_count))
-        into ids using after, upto, most;
+    select * into upto, ids from {schema}.select_ids(relation, the_column,
+        {schema}.shard_filter(relation, key_column, expression, its_shard, shard_count),
+        after, upto, most);
     -- Unless the batch is full, the shard has no other rows up to there.
     upto := coalesce(ids[most], greatest(upto, after));
     perform pg_catalog.set_config('coordinator.batch', upto || '/' || the_key, true);
     -- A commit runs the query of a holdable cursor, so it fails until `save_batch` closes this (C8).
     execute 'declare coordinator_batch no scroll cursor with hold for select {schema}.refuse_commit()';
     return upto || ':' || pg_catalog.array_to_string(ids, ',');
+end $$;
+
+-- Returns the first IDs above `after` and up to `upto` whose rows match `condition`. If that fails on
+-- a row, `upto` is lowered to just before the row, and the call that starts there raises an error (C6).
+create or replace function {schema}.select_ids(
+    relation regclass, the_column text, condition text, after bigint, inout upto bigint,
+    most integer, out ids bigint[]
+)
+language plpgsql volatile as $$
+declare
+    query constant text := format(
+        'select array(select %1$I from %2$s where %1$I > $1 and %1$I <= $2 and %3$s order by 1 limit $3)',
+        the_column, relation, condition);
+    reached bigint := after;
+    target bigint := upto;
+    more bigint[];
+begin
+    ids := '{}';
+    -- After a failure, this bisects the range.
+    loop
+        begin
+            execute query into more using reached, target, most - pg_catalog.cardinality(ids);
+            ids := pg_catalog.array_cat(ids, more);
+            reached := target;
+        exception when data_exception or integrity_constraint_violation or cardinality_violation
+            or plpgsql_error
+        then
+            -- This raises the error again if no row is to blame.
+            execute query using reached, reached, 0;
+            if target - 1 > reached then
+                upto := target;
+            elsif reached > after then
+                upto := reached;
+            else
+                perform {schema}.refuse_batch('CO005', format('row %s has no shard, because its key '
+                    'or `expression` fails: %s; correct or delete the row', target, sqlerrm));
+            end if;
+        end;
+        exit when reached >= upto or pg_catalog.cardinality(ids) = most;
+        target := pg_catalog.ceil((reached::numeric + upto) * 0.5);
+    end loop;
 end $$;
 
 -- Saves the position that `claim_batch` returned, and lets the transaction commit (C8).

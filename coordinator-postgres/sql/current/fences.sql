@@ -82,6 +82,42 @@ begin
         where c.keyspace_id = the_id and c.shard = at.its_shard;
 end $$;
 
+-- Runs a `FenceStatement`, whose `action` is `fence`, `load` or `save`. Raises `25P01` outside a
+-- transaction block, where the fence would end with the statement (F1).
+--
+-- Only a procedure can tell. Its `commit` always fails in an exception block, but for the same reason
+-- as a function's only if the caller has a transaction. Both reasons have the same SQLSTATE.
+create or replace procedure {schema}.fence_transaction(
+    action text, cluster text, database text, the_key text, its_token bigint,
+    its_position text default null, inout check_store text default '', inout load_in text default null
+)
+language plpgsql as $$
+begin
+    begin
+        commit;
+    exception when invalid_transaction_termination then
+        if sqlerrm <> {schema}.commit_error() then
+            raise exception 'fencing requires a transaction'
+                using errcode = 'no_active_sql_transaction',
+                    hint = 'Run this statement inside the transaction that it protects.';
+        end if;
+    end;
+    perform {schema}.check_store(cluster, database);
+    case action
+        when 'fence' then perform {schema}.fence(the_key, its_token);
+        when 'load' then load_in := {schema}.load_in(the_key, its_token);
+        when 'save' then perform {schema}.save_in(the_key, its_token, its_position);
+    end case;
+end $$;
+
+-- Returns the error message for a function's `commit`, in the session's language.
+create or replace function {schema}.commit_error() returns text language plpgsql volatile as $$
+begin
+    commit;
+exception when invalid_transaction_termination then
+    return sqlerrm;
+end $$;
+
 -- Fences a shard and returns its keyspace ID. A higher token also claims the shard (C2).
 create or replace function {schema}.fence_shard(
     the_key text, its_group text, its_keyspace text, its_shard integer, its_token bigint

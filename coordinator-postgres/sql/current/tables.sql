@@ -252,7 +252,8 @@ begin
         problem := 'the column does not exist; pass the name of the table''s ID column';
     elsif col.default_id is null then
         id_sequence := pg_catalog.pg_get_serial_sequence(relation::text, the_column);
-    elsif col.expression ~ '^nextval\(''([^'']|'''')*''::regclass\)$' then
+    -- The pattern must match whatever `standard_conforming_strings` and `quote_all_identifiers` are.
+    elsif col.expression ~ '^"?nextval"?[(]''([^'']|'''')*''::"?regclass"?[)]$' then
         -- Find the default again, because changing the column's type replaces it.
         select d.refobjid into id_sequence from pg_catalog.pg_attrdef as def
             join pg_catalog.pg_depend as d on d.objid = def.oid

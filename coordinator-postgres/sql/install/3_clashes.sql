@@ -36,7 +36,7 @@ begin
                     open_batches poll_event_table refuse_batch refuse_commit row_security_problem save_batch
                     shard_filter table_generation'),
                 (8, 'has_exited is_unused_fence schema_version_8 sweep_stale_rows terminations
-                    log_append
+                    commit_error fence_transaction log_append select_ids
                     track_sessions')
             ) as added (version, names) where added.version > installed));
     if clashes is not null then

@@ -47,7 +47,8 @@ impl BatchConfig {
     }
 
     /// Divides the rows by an integer, text or UUID column. Rows with the same key belong to the
-    /// same shard, and a null key to shard 0. This is unrelated to `OwnedShard::owns`.
+    /// same shard, and a null key to shard 0. `OwnedShard::owns` uses another hash, so a shard
+    /// can't use both.
     pub fn key(mut self, column: impl Into<String>) -> Self {
         self.key = Some(column.into());
         self

@@ -37,6 +37,8 @@ pub(super) struct PolledTable<'a> {
     pub(super) column: &'a String,
     pub(super) generation: &'a str,
     pub(super) safe: i64,
+    /// The sequence's last value, if it is known.
+    pub(super) drawn: Option<i64>,
 }
 
 /// The hints for each way in which this process divides a table.
@@ -89,15 +91,16 @@ impl Hint {
     }
 
     /// Returns `false` if IDs may be drawn again, or if there is a backlog, which every shard has
-    /// to claim anyway.
+    /// to claim anyway. The bound itself also falls if the newest rows are deleted.
     fn is_valid_for(&self, table: &PolledTable<'_>) -> bool {
         self.generation == table.generation
-            && (0..MAX_IDS_BEHIND).contains(&table.safe.saturating_sub(self.upto))
+            && table.drawn.is_none_or(|drawn| drawn >= self.upto)
+            && table.safe.saturating_sub(self.upto) < MAX_IDS_BEHIND
     }
 
     /// If the new rows can't be read, this starts over at the bound, which wakes every shard.
     async fn extend(&mut self, table: &PolledTable<'_>, division: &Division) {
-        if self.upto == table.safe {
+        if self.upto >= table.safe {
             return;
         }
         match self.read(table, division).await {

@@ -291,8 +291,12 @@ impl Poller {
         let divisions = self.divisions.values();
         let State { horizon, consumers, hints, .. } = state;
         let is_consumed = !consumers.names.is_empty() && consumers.problem.is_none();
-        let Some(safe) = horizon.safe().filter(|_| is_consumed) else {
+        if !is_consumed {
             *hints = Hints::default();
+            return;
+        }
+        // Keep the hints while the table is empty, as an outbox often is.
+        let Some(safe) = horizon.safe() else {
             return;
         };
         let table = PolledTable {
@@ -302,6 +306,7 @@ impl Poller {
             column: &self.column,
             generation: horizon.generation(),
             safe,
+            drawn: consumers.drawn,
         };
         hints.update(&table, divisions).await;
     }

@@ -20,7 +20,7 @@ use super::hints::Division;
 use super::identity::{self, TableIdentity};
 use super::lag::LagProbe;
 use super::poller::{CheckpointId, Obstacle, Poller, State};
-use super::retries::{Claim, FailedRow, Retries};
+use super::retries::{Claim, FailedBatch, Retries};
 use super::sleep::Sleep;
 use super::{BatchConfig, BatchError, EventTable};
 use crate::assignments::keyspace_id;
@@ -121,6 +121,11 @@ impl ShardReader {
         &self.poller.table
     }
 
+    /// Returns whether a key column divides the rows among several shards.
+    pub fn divides_by_key(&self) -> bool {
+        self.consumer.config.key.is_some() && self.consumer.count.get() > 1
+    }
+
     /// Ends the shard's previous loop, and takes over its record of failed batches. A shard has one
     /// position, so two loops would each miss the other's rows.
     pub fn replace(&self, previous: &Self) -> Result<(), BatchError> {
@@ -195,11 +200,10 @@ impl ShardReader {
     }
 
     /// Makes the batch that the work has failed on come again smaller, if it had claimed one.
-    /// Returns the batch's row if there was only one.
-    pub fn work_failed(&self) -> Option<FailedRow> {
+    pub fn work_failed(&self) -> Option<FailedBatch> {
         let claim = self.consumer.claim.lock().take()?;
         let was_slow = self.warn_if_slow(&claim);
-        self.retries.lock().failed(claim, was_slow)
+        Some(self.retries.lock().failed(claim, was_slow))
     }
 
     /// Returns whether an unfinished batch has outlasted the idle timeout. We log the advice, because
@@ -219,8 +223,12 @@ impl ShardReader {
     async fn wait(self: Arc<Self>) -> Result<Batch, BatchError> {
         let saved = self.consumer.saved.lock().take();
         let claim = self.consumer.claim.lock().take();
-        if let (Some(rolled_back), None) = (claim, saved) {
-            self.warn_if_slow(&rolled_back);
+        if let Some(claim) = claim {
+            if saved.is_some() {
+                self.retries.lock().saved(&claim, self.consumer.config.idle_timeout);
+            } else {
+                self.warn_if_slow(&claim);
+            }
         }
         let is_first = self.progress.lock().is_none();
         if is_first && let Some(division) = &self.division {

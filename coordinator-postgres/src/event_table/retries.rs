@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long batches stay smaller after one was too slow. Later rows are probably just as slow.
+/// How long batches stay smaller after one was too slow, unless they turn out to be fast.
 const SLOW_PERIOD: Duration = Duration::from_mins(10);
 
 /// A batch that had at least one ID, and that may not have committed.
@@ -15,6 +15,15 @@ pub(super) struct Claim {
     pub(super) size: u32,
     pub(super) last_id: i64,
     pub(super) claimed_at: Instant,
+}
+
+/// A batch that the work has failed on.
+#[derive(Debug)]
+pub struct FailedBatch {
+    /// Its row, if there was only one.
+    pub row: Option<FailedRow>,
+    /// Whether it had several IDs and outlasted the idle timeout, so that a smaller one may succeed.
+    pub was_too_large: bool,
 }
 
 /// A row that was alone in its batch when the work failed.
@@ -48,15 +57,25 @@ struct Reduction {
 }
 
 impl Retries {
-    /// Records that the work failed after `claim`. Returns the row if there was only one.
-    pub(super) fn failed(&mut self, claim: Claim, was_slow: bool) -> Option<FailedRow> {
+    /// Records that the work failed after `claim`.
+    pub(super) fn failed(&mut self, claim: Claim, was_slow: bool) -> FailedBatch {
         let Claim { checkpoint, size, last_id, .. } = claim;
         let expires_at = was_slow.then(|| Instant::now() + SLOW_PERIOD);
         self.unconfirmed = Some(Reduction { size: (size / 2).max(1), last_id, expires_at });
         let earlier = self.row.take().filter(|row| row.id == last_id).map_or(0, |row| row.failures);
         let failures = earlier.saturating_add(1);
         self.row = (size == 1).then_some(FailedRow { id: last_id, checkpoint, failures });
-        self.row.clone()
+        FailedBatch { row: self.row.clone(), was_too_large: was_slow && size > 1 }
+    }
+
+    /// Records that the work has saved `claim`. If that was full and fast, later batches can grow.
+    pub(super) fn saved(&mut self, claim: &Claim, idle_timeout: Duration) {
+        if let Some(slow) = &mut self.until_expired
+            && claim.size >= slow.size
+            && claim.claimed_at.elapsed() < idle_timeout / 4
+        {
+            slow.size = slow.size.saturating_mul(2);
+        }
     }
 
     /// Returns the size of the batch that follows `position`.
@@ -110,6 +129,22 @@ mod tests {
     }
 
     /// C9.
+    #[tokio::test(start_paused = true)]
+    async fn only_a_full_and_fast_batch_doubles_the_size() {
+        let mut retries = Retries::default();
+        retries.failed(claim(40, 40), true);
+        assert_eq!(retries.size(None, 100), 20);
+        for (size, millis, expected) in
+            [(19, 0, 20), (20, 2_500, 20), (20, 2_499, 40), (40, 0, 80), (80, 0, 100)]
+        {
+            let claim = claim(size, 40);
+            advance(Duration::from_millis(millis)).await;
+            retries.saved(&claim, Duration::from_secs(10));
+            assert_eq!(retries.size(Some(40), 100), expected);
+        }
+    }
+
+    /// C9.
     #[test]
     fn a_batch_that_committed_before_the_failure_changes_nothing() {
         let mut retries = Retries::default();
@@ -121,7 +156,7 @@ mod tests {
     fn only_failures_of_the_same_single_row_add_up() {
         let mut retries = Retries::default();
         let counts = [(2, 5), (1, 5), (1, 5), (1, 6), (2, 7), (1, 6)]
-            .map(|(size, id)| retries.failed(claim(size, id), false).map(|row| row.failures));
+            .map(|(size, id)| retries.failed(claim(size, id), false).row.map(|row| row.failures));
         assert_eq!(counts, [None, Some(1), Some(2), Some(1), None, Some(1)]);
     }
 }

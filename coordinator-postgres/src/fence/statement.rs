@@ -15,31 +15,33 @@ use crate::pgpool::on_primary;
 /// Get the lease from [`LeaseGuard::lease`](coordinator_core::LeaseGuard::lease), and run
 /// [`Self::sql`] with [`Self::parameters`] inside your transaction. The statement also checks that
 /// the transaction is connected to the store that granted the lease. It raises an error if the
-/// lease has been taken over. Outside a transaction, it protects nothing.
+/// lease has been taken over, or if it runs outside a transaction, where it would protect nothing.
 ///
 /// `docs/fencing-with-other-drivers.md` in the repository has examples for `SeaORM`, Diesel and
 /// sqlx 0.8.
 #[derive(Debug, Clone)]
 pub struct FenceStatement {
     lease: Lease,
-    sql: String,
+    query: String,
+    /// Does the same as `query`, but fails outside a transaction. Only a procedure can check that.
+    call: Option<String>,
     parameters: Vec<String>,
 }
 
 impl FenceStatement {
     /// Fences the transaction.
     pub fn fence(lease: &Lease) -> Result<Self, FenceError> {
-        Self::calling(lease, "fence($3, $4::text::bigint)")
+        Self::checked(lease, "fence", "fence", "")
     }
 
     /// Fences a shard, and returns its position in the second column, `load_in`.
     pub fn load(lease: &Lease) -> Result<Self, FenceError> {
-        Self::calling(lease, "load_in($3, $4::text::bigint)")
+        Self::checked(lease, "load", "load_in", "")
     }
 
     /// Fences a shard and saves its position.
     pub fn save(lease: &Lease, position: String) -> Result<Self, FenceError> {
-        let mut statement = Self::calling(lease, "save_in($3, $4::text::bigint, $5)")?;
+        let mut statement = Self::checked(lease, "save", "save_in", ", $5")?;
         check_position(&position).map_err(|error| FenceError::Rejected {
             key: lease.key.clone(),
             source: error.into(),
@@ -69,9 +71,16 @@ impl FenceStatement {
         &self.lease.key
     }
 
-    /// Returns the SQL. Its placeholders (`$1`, `$2`, …) each appear once, in order.
+    /// Returns the SQL. Its placeholders (`$1`, `$2`, …) each appear once, in order. It is a `call`
+    /// statement that returns one row, so it can't be a subquery.
     pub fn sql(&self) -> &str {
-        &self.sql
+        self.call.as_ref().unwrap_or(&self.query)
+    }
+
+    /// Like [`Self::sql`], but returns a query, for callers that are known to have a transaction.
+    #[doc(hidden)]
+    pub fn __query(&self) -> &str {
+        &self.query
     }
 
     /// Returns the parameters, which all have the type `text`.
@@ -95,6 +104,12 @@ impl FenceStatement {
                 lease: self.lease.store.clone(),
                 found: format!("the transaction is connected to `{detail}`"),
             },
+            Some("25P01") => FenceError::Rejected {
+                key,
+                source: "fencing requires a transaction; run the statement inside the one that it \
+                         protects, not on a pool or in autocommit mode"
+                    .into(),
+            },
             // The schema or its functions do not exist.
             Some("3F000" | "42883") => FenceError::OtherStore {
                 lease: self.lease.store.clone(),
@@ -105,6 +120,19 @@ impl FenceStatement {
             Some(code) if !is_outage(code) => FenceError::Rejected { key, source },
             Some(_) | None => FenceError::Unavailable { key, source },
         }
+    }
+
+    /// Creates a statement that applications run themselves. `more` is any further arguments.
+    fn checked(
+        lease: &Lease,
+        action: &str,
+        function: &str,
+        more: &str,
+    ) -> Result<Self, FenceError> {
+        let arguments = format!("$3, $4::text::bigint{more}");
+        let call = format!("call {{schema}}.fence_transaction('{action}', $1, $2, {arguments})");
+        let statement = Self::calling(lease, &format!("{function}({arguments})"))?;
+        Ok(Self { call: location(&lease.store).map(|it| it.schema.sql(&call)), ..statement })
     }
 
     /// Calls one of the schema's functions, whose first arguments are the key (`$3`) and the token
@@ -120,7 +148,8 @@ impl FenceStatement {
         let token = i64::from(lease.token).to_string();
         Ok(Self {
             lease: lease.clone(),
-            sql: on_primary(&schema.sql(&sql)),
+            query: on_primary(&schema.sql(&sql)),
+            call: None,
             parameters: [cluster, database, lease.key.as_str(), &token].map(str::to_owned).into(),
         })
     }

@@ -71,7 +71,7 @@ fn statement(fence: &FenceStatement, style: Placeholders) -> Statement {
     let sql = format!(
         "select pg_catalog.pg_backend_pid() || coalesce(':' || position, '') as value \
          from ({}) as fence (store, position)",
-        fence.sql()
+        fence.__query()
     );
     with_placeholders(sql, fence.parameters(), style)
 }

@@ -279,7 +279,9 @@ impl HeldLease {
 
     pub(crate) fn owns(&self, key: &str) -> Result<bool, Error> {
         match &*self.guard()? {
-            Guard::Shard(shard) => Ok(shard.owns(key)),
+            Guard::Shard(shard) => shard
+                .__try_owns(key.as_bytes())
+                .map_err(|problem| Error::new(Kind::Invalid, problem)),
             Guard::Dense(shard) => Ok(shard.owns(key)),
             _ => Err(requires("a shard")),
         }

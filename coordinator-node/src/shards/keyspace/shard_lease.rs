@@ -19,6 +19,16 @@ use crate::runtime::active_work::{WorkKind, WorkTicket};
 /// Identifies a single grant of a shard.
 pub(crate) type GrantId = (ShardId, Epoch);
 
+/// A way of dividing keys among shards.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum KeyHash {
+    /// The keyspace's [`Routing`].
+    Routing,
+    /// The hash of a table's key column.
+    #[cfg(feature = "postgres")]
+    Table,
+}
+
 /// What the shards granted to one incarnation have in common.
 pub(super) struct Tenure {
     pub(super) incarnation: Incarnation,
@@ -48,6 +58,8 @@ pub(crate) struct ShardLease {
     pub(crate) claimed: AtomicBool,
     /// The topic whose cursor a consumer keeps in the checkpoint.
     consumed_topic: OnceLock<Arc<ConsumedTopic>>,
+    /// See [`Self::use_hash`].
+    key_hash: OnceLock<KeyHash>,
     /// See [`Self::mark_consumer`].
     has_consumer: AtomicBool,
     /// Keeps the node running while any guard exists.
@@ -103,6 +115,7 @@ impl ShardLease {
             routing: request.config.routing,
             served: served.clone(),
             consumed_topic: OnceLock::new(),
+            key_hash: OnceLock::new(),
             claimed: AtomicBool::new(false),
             has_consumer: AtomicBool::new(false),
             _node: request.node.clone(),
@@ -130,6 +143,18 @@ impl ShardLease {
 
     pub(crate) fn consumed_topic(&self) -> Option<&ConsumedTopic> {
         self.consumed_topic.get().map(Arc::as_ref)
+    }
+
+    /// Fails if the work has already used the other hash, which gives this shard other keys.
+    pub(crate) fn use_hash(&self, hash: KeyHash) -> Result<(), &'static str> {
+        if *self.key_hash.get_or_init(|| hash) == hash {
+            return Ok(());
+        }
+        Err(
+            "`owns` uses another hash than the `key` of `batches`, so a shard can't use both; remove \
+             `owns`, because a batch only has the shard's own rows, or pass the shard hash as \
+             `expression`",
+        )
     }
 
     /// Declares that a built-in consumer saves the current attempt's position. It only saves what has

@@ -164,7 +164,10 @@ class BaseShard(BaseLease[SessionT]):
         return int(self._fields["count"])
 
     def owns(self, key: str) -> bool:
-        """Return whether `key` maps to this shard. The mapping is the same in every language."""
+        """Return whether `key` maps to this shard. The mapping is the same in every language.
+
+        Raises `Invalid` if the shard reads `batches` by `key`, which uses another hash.
+        """
         return bool(self._session.call("owns", lease=self._handle, key=key))
 
 

@@ -1,8 +1,10 @@
 //! Consuming an application's table with `OwnedShard::batches`.
 
 mod abandoned;
+mod expressions;
 mod failures;
 mod keys;
+mod owns;
 mod sources;
 mod stuck;
 mod tables;

@@ -103,12 +103,16 @@ async fn a_fence_runs_on_the_primary() {
     let mut client = client(&pgpool.url()).await;
     let mut transaction = client.transaction().await.unwrap();
     held.fence(&mut transaction).await.unwrap();
-    // The Python and Node packages nest the statement in their own.
-    let fence = FenceStatement::fence(held.lease().unwrap()).unwrap();
-    let nested = format!("select * from ({}) as fence", fence.sql());
-    let parameters: Vec<_> = fence.parameters().iter().map(|text| text as _).collect();
-    transaction.query_one(&nested, &parameters).await.unwrap();
     transaction.commit().await.unwrap();
+    let fence = FenceStatement::fence(held.lease().unwrap()).unwrap();
+    // The Python and Node packages nest the query in their own.
+    let nested = format!("select * from ({}) as fence", fence.__query());
+    let parameters: Vec<_> = fence.parameters().iter().map(|text| text as _).collect();
+    for statement in [fence.sql(), &nested] {
+        let transaction = client.transaction().await.unwrap();
+        transaction.query_one(statement, &parameters).await.unwrap();
+        transaction.commit().await.unwrap();
+    }
 
     let pool = PgPool::connect(&pgpool.url()).await.unwrap();
     let mut transaction = pool.begin().await.unwrap();

@@ -1,11 +1,12 @@
 //! The driver-independent statements, run as an application with another driver would.
 
 use coordinator_core::{
-    Backend, BusError, Bytes, FeedEvent, FencingToken, LeaseGuard as _, Start, Topic,
+    Backend, BusError, Bytes, FeedEvent, FencingToken, LeaseGuard as _, Load, Start, Topic,
+    with_causes,
 };
 use coordinator_postgres::{Cursors, FenceError, FenceStatement, PostgresConfig, Spill};
 use sqlx::postgres::{PgDatabaseError, PgRow};
-use sqlx::{AssertSqlSafe, PgTransaction, Row as _};
+use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 use tokio::time::timeout;
 
 use super::{KEY, LEVELS, Sandbox};
@@ -16,12 +17,12 @@ const NEWS: Topic<Bytes> = Topic::new("news");
 
 /// Runs a statement with `text` parameters. An error has the SQLSTATE and the detail.
 async fn run(
-    tx: &mut PgTransaction<'_>,
+    connection: &mut PgConnection,
     sql: &str,
     parameters: &[String],
 ) -> Result<PgRow, (String, Option<String>)> {
     let query = parameters.iter().fold(sqlx::query(AssertSqlSafe(sql)), sqlx::query::Query::bind);
-    query.fetch_one(&mut **tx).await.map_err(|error| {
+    query.fetch_one(connection).await.map_err(|error| {
         let error: &PgDatabaseError =
             error.as_database_error().expect("not from the server").downcast_ref();
         (error.code().to_owned(), error.detail().map(str::to_owned))
@@ -51,6 +52,43 @@ async fn fence_statements_reject_a_stale_token_and_keep_a_position() {
         matches!(error, FenceError::Refused { higher, .. } if higher == FencingToken::new(7)),
         "{error}"
     );
+}
+
+/// F1
+#[tokio::test]
+async fn fence_statements_fail_outside_a_transaction() {
+    let Some(sandbox) = Sandbox::new().await else {
+        return;
+    };
+    sandbox.grant(7).await;
+    let checkpoints = sandbox.assign().await;
+    let (lock, shard) = (sandbox.guard(KEY, 7), sandbox.shard(5));
+    let statements = [
+        FenceStatement::fence(lock.lease().unwrap()).unwrap(),
+        FenceStatement::load(shard.lease().unwrap()).unwrap(),
+        FenceStatement::save(shard.lease().unwrap(), "12".to_owned()).unwrap(),
+    ];
+    let mut connection = sandbox.pool.acquire().await.unwrap();
+    for statement in &statements {
+        let outcome = run(&mut connection, statement.sql(), statement.parameters()).await;
+        let (code, detail) = outcome.unwrap_err();
+        let error = statement.error(Some(&code), detail.as_deref(), "failed".into());
+        assert!(matches!(error, FenceError::Rejected { .. }), "{error:?}");
+        assert!(with_causes(&error).contains("requires a transaction"), "{error:?}");
+    }
+    assert_eq!(sandbox.load(&checkpoints, 1).await, Load::Loaded(None));
+
+    // Each can be a transaction's first statement, or run in a savepoint.
+    for level in LEVELS {
+        for savepoint in ["", "; savepoint nested"] {
+            for statement in &statements {
+                let begin = format!("begin isolation level {level}{savepoint}");
+                sqlx::raw_sql(AssertSqlSafe(begin)).execute(&mut *connection).await.unwrap();
+                run(&mut connection, statement.sql(), statement.parameters()).await.unwrap();
+                sqlx::raw_sql("commit").execute(&mut *connection).await.unwrap();
+            }
+        }
+    }
 }
 
 /// U13: the payload isn't valid text, and one message is never passed to `inserted`.

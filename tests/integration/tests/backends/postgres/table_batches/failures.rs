@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
@@ -17,10 +18,14 @@ use super::TABLE;
 use crate::postgres::store::Store;
 use crate::postgres::waits::{LONG, LONG_TTL};
 
+const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// What the work does with a batch.
 #[derive(Debug, Clone, Copy)]
 enum Outcome {
     Commit,
+    /// Takes a quarter of [`SHORT_TIMEOUT`].
+    CommitSlowly,
     Fail,
     /// Saves the position, and then fails as if the commit had been refused.
     FailToCommit,
@@ -33,7 +38,9 @@ enum Outcome {
 /// Work that reports each claim, and does what the test then tells it to.
 struct Work {
     events: EventTable,
-    config: BatchConfig,
+    /// The settings of the first attempt, and of the later ones.
+    configs: [BatchConfig; 2],
+    has_started: AtomicBool,
     url: String,
     claims: mpsc::Sender<Vec<i64>>,
     outcomes: tokio::sync::Mutex<mpsc::Receiver<Outcome>>,
@@ -42,7 +49,8 @@ struct Work {
 impl Work {
     async fn run(self: Arc<Self>, shard: OwnedShard) -> anyhow::Result<()> {
         let mut session = client(&self.url).await;
-        let mut batches = shard.batches(&self.events, self.config.clone())?;
+        let config = &self.configs[usize::from(self.has_started.swap(true, Ordering::Relaxed))];
+        let mut batches = shard.batches(&self.events, config.clone())?;
         while let Some(batch) = batches.next().await? {
             let mut tx = session.transaction().await?;
             let claimed = batch.claim_in(&mut tx).await?;
@@ -56,6 +64,11 @@ impl Work {
                 Some(Outcome::FailToCommit) => {
                     claimed.save_in(&mut tx).await?;
                     bail!("a deferred constraint");
+                }
+                Some(Outcome::CommitSlowly) => {
+                    sleep(SHORT_TIMEOUT / 4).await;
+                    claimed.save_in(&mut tx).await?;
+                    tx.commit().await?;
                 }
                 Some(Outcome::Commit | Outcome::FailAfterCommit) => {
                     claimed.save_in(&mut tx).await?;
@@ -78,7 +91,7 @@ impl Work {
 
 /// Runs one shard over 20 rows, and checks that each batch has the given IDs.
 async fn assert_batches(
-    config: BatchConfig,
+    configs: [BatchConfig; 2],
     script: &[(RangeInclusive<i64>, Outcome)],
 ) -> Option<Store> {
     let store = Store::shared().await?;
@@ -89,7 +102,8 @@ async fn assert_batches(
     let (decide, outcomes) = mpsc::channel(1);
     let work = Arc::new(Work {
         events: backend.event_table(store.sql("{schema}.events"), "id"),
-        config,
+        configs,
+        has_started: AtomicBool::new(false),
         url: store.schema.url().to_owned(),
         claims,
         outcomes: outcomes.into(),
@@ -114,8 +128,12 @@ async fn assert_batches(
     Some(store)
 }
 
-fn patient(limit: u32) -> BatchConfig {
-    BatchConfig::new().limit(limit).idle_timeout(LONG)
+fn settings(limit: u32, idle_timeouts: [Duration; 2]) -> [BatchConfig; 2] {
+    idle_timeouts.map(|timeout| BatchConfig::new().limit(limit).idle_timeout(timeout))
+}
+
+fn patient(limit: u32) -> [BatchConfig; 2] {
+    settings(limit, [Duration::from_hours(1); 2])
 }
 
 /// C9.
@@ -142,18 +160,80 @@ async fn a_rollback_or_a_failure_after_the_commit_keeps_the_limit() {
 
 /// C9.
 #[tokio::test]
-async fn batches_stay_smaller_after_an_idle_timeout() {
+async fn slow_batches_stay_smaller_after_an_idle_timeout() {
     let warnings = Warnings::listen();
-    let config = BatchConfig::new().limit(8).idle_timeout(Duration::from_secs(2));
     let script = [
         (1..=8, Outcome::TimeOut),
-        (1..=4, Outcome::Commit),
-        (5..=8, Outcome::Commit),
+        (1..=4, Outcome::CommitSlowly),
+        (5..=8, Outcome::CommitSlowly),
         (9..=12, Outcome::Commit),
     ];
-    if let Some(store) = assert_batches(config, &script).await {
+    if let Some(store) = assert_batches(settings(8, [SHORT_TIMEOUT; 2]), &script).await {
         assert_eq!(warnings.count(&[store.schema.name(), "raise its idle timeout"]), 1);
     }
+}
+
+/// C9. The later attempts have a long timeout, so that their batches count as fast on any machine.
+#[tokio::test]
+async fn fast_batches_grow_back_after_an_idle_timeout() {
+    let script = [
+        (1..=5, Outcome::TimeOut),
+        (1..=2, Outcome::Commit),
+        (3..=6, Outcome::Commit),
+        (7..=11, Outcome::Commit),
+        (12..=16, Outcome::Commit),
+    ];
+    assert_batches(settings(5, [SHORT_TIMEOUT, Duration::from_hours(1)]), &script).await;
+}
+
+/// Reports the size of a batch, and fails once it has outlasted its idle timeout.
+async fn time_out(
+    shard: OwnedShard,
+    events: EventTable,
+    url: String,
+    report: impl Fn(usize),
+) -> anyhow::Result<()> {
+    let idle_timeout = Duration::from_secs(1);
+    let mut session = client(&url).await;
+    let config = BatchConfig::new().limit(128).idle_timeout(idle_timeout);
+    if let Some(batch) = shard.batches(&events, config)?.next().await? {
+        let mut tx = session.transaction().await?;
+        report(batch.claim_in(&mut tx).await?.ids().len());
+        sleep(idle_timeout).await;
+        bail!("the sends were too slow");
+    }
+    Ok(())
+}
+
+/// C9, N6.
+#[tokio::test]
+async fn a_shard_whose_batches_time_out_only_moves_once_they_cannot_shrink() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    store.install().await;
+    store.run(TABLE).await;
+    store.run("insert into {schema}.events select from generate_series(1, 128)").await;
+    let (claims, mut claimed) = mpsc::unbounded_channel();
+    let mut running = JoinSet::new();
+    for member in 0..2 {
+        let backend = PostgresBackend::connect(store.config()).await.unwrap();
+        let events = backend.event_table(store.sql("{schema}.events"), "id");
+        let node = Node::builder("bank").ttl(LONG_TTL).backend(backend).start().await.unwrap();
+        let mut shards = ShardConfig::new("balances", 1);
+        shards.restart_at_most = shards.restart_after;
+        let sharding = node.sharding(shards);
+        let (url, claims) = (store.schema.url().to_owned(), claims.clone());
+        let report = move |size| claims.send((member, size)).unwrap();
+        let work = async move |shard| Ok(time_out(shard, events, url, report).await?);
+        running.spawn(async move { sharding.run(work).await });
+    }
+    let mut next = async || timeout(LONG, claimed.recv()).await.unwrap().unwrap();
+    let (owner, _) = next().await;
+    for size in [64, 32, 16, 8, 4, 2, 1] {
+        assert_eq!(next().await, (owner, size));
+    }
+    timeout(LONG, async { while next().await.0 == owner {} }).await.expect("the shard moves");
 }
 
 /// C9.

@@ -214,3 +214,23 @@ async fn a_table_that_a_subscription_fills_is_refused() {
     store.run("alter subscription mirror disable").await;
     assert_eq!(consume(&mut batches, &mut consumer.session("").await).await.unwrap(), [1]);
 }
+
+/// C4.
+#[tokio::test]
+async fn the_servers_quoting_settings_do_not_matter() {
+    for setting in [("standard_conforming_strings", "off"), ("quote_all_identifiers", "on")] {
+        let Some(server) = Postgres::start(&[setting]).await.unwrap() else {
+            return;
+        };
+        for id in ["bigserial", "bigint generated always as identity"] {
+            let table =
+                format!("create table {{schema}}.events (id {id}, account text default 'a')");
+            let store = Store::of(Schema::at(server.url())).await;
+            let consumer = Consumer::start(store, 1, &table).await;
+            consumer.insert(2).await;
+            let mut batches = consumer.shards[0].batches(&consumer.events, "account").unwrap();
+            let ids = consume(&mut batches, &mut consumer.session("").await).await;
+            assert_eq!(ids.unwrap(), [1, 2], "{setting:?}");
+        }
+    }
+}

@@ -25,6 +25,11 @@ const TABLE: &str = "create table {schema}.events \
         (id bigserial primary key, account int, \"The %name\" text); \
     insert into {schema}.events default values";
 
+/// Counts polls in the sequence `polls`. Each of them calls `consumer_problem`.
+const COUNT_POLLS: &str = "create sequence {schema}.polls; \
+    create or replace function {schema}.consumer_problem(relation regclass) returns text \
+    language sql as $$ select nextval('{schema}.polls'); select null::text $$";
+
 /// Makes `key_hash` return `hash`, except in the sessions that claim.
 fn mislead_hints(hash: &str) -> String {
     format!(
@@ -95,6 +100,14 @@ impl Loops {
         assert_eq!(self.next(shard).await.as_deref(), Ok(ids), "shard {shard}");
     }
 
+    /// Waits until a whole poll has run. This needs [`COUNT_POLLS`].
+    async fn until_polled(&self) {
+        let store = &self.consumer.store;
+        let polls: i64 = store.scalar("select last_value from {schema}.polls").await;
+        let later = format!("select from {{schema}}.polls where last_value > {polls} + 1");
+        until_rows(&store.client, &store.sql(&later), 1).await;
+    }
+
     /// Checks that neither of two shards claims for the other's rows.
     async fn assert_only_owners_wake(&mut self) {
         for (id, shard) in (2..).zip([0_u8, 0, 0, 1, 1, 1, 0]) {
@@ -155,6 +168,27 @@ async fn each_row_costs_one_claim_whatever_its_key() {
             );
             let shard: i32 = loops.consumer.store.scalar(&insert).await;
             loops.assert_claims(shard.try_into().unwrap(), &[id]).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_outbox_that_deletes_its_rows_only_wakes_their_shards() {
+    let table = format!("{TABLE}; {COUNT_POLLS}");
+    // The highest ID falls either to that of an old row, or to none.
+    for handled in ["id > 1", "true"] {
+        let Some(mut loops) = Loops::on_two_shards(&table, sleepy("account")).await else {
+            return;
+        };
+        for (id, shard) in (2..).zip([0_u8, 0, 1, 1, 0]) {
+            loops.insert(shard.into(), 1).await;
+            loops.assert_claims(shard.into(), &[id]).await;
+            loops
+                .consumer
+                .store
+                .run(&format!("delete from {{schema}}.events where {handled}"))
+                .await;
+            loops.until_polled().await;
         }
     }
 }
