@@ -68,6 +68,7 @@ mod bus_checks;
 #[cfg(feature = "clockless")]
 pub mod clockless;
 mod closer;
+mod consumer_log;
 mod credential_source;
 mod credentials;
 mod dial;
@@ -77,6 +78,7 @@ mod keyed_queues;
 mod lenient_timeout;
 mod listeners;
 mod login_backoff;
+mod mark_cache;
 mod max_ttl;
 mod mutex;
 mod new_quarantine;
@@ -150,11 +152,13 @@ pub mod __private {
     #[cfg(feature = "clockless")]
     pub use crate::clockless::full::StoreFull;
     pub use crate::closer::{Closable, Closer, InUse, Sharing};
+    pub use crate::consumer_log::{ConsumerLog, find_consumer_log, offer_consumer_log};
     pub use crate::credential_source::{CredentialSource, Login};
     pub use crate::fetch_queue::FetchQueue;
     pub use crate::keyed_queues::KeyedQueues;
     pub use crate::lenient_timeout::{lenient_sleep, timeout_without_progress};
     pub use crate::login_backoff::LoginBackoff;
+    pub use crate::mark_cache::{MarkCache, Routed, until_mark_applies};
     pub use crate::max_ttl::{check_max_ttl, check_raise};
     pub use crate::new_quarantine::NewQuarantine;
     pub use crate::pacing::Pacing;

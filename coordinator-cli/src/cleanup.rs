@@ -15,16 +15,8 @@ pub(crate) fn postgres_config(url: &str) -> Result<PostgresConfig, postgres::Con
 
 pub(crate) fn redis_config(url: &str) -> Result<RedisConfig, redis::ConnectError> {
     let config = RedisConfig::from_url(url)?;
-    Ok(if sets_any(url, &["cleanup"]) {
-        config
-    } else if !sets_any(url, &["retention", "retention_seconds"]) {
-        config.cleanup(false)
-    } else if !sets_any(url, &["log_entries"]) {
-        // The application may also be configured to keep more entries than the default limit.
-        config.log_entries(u64::MAX)
-    } else {
-        config
-    })
+    let sets_cleanup = sets_any(url, &["cleanup", "retention", "retention_seconds"]);
+    Ok(if sets_cleanup { config } else { config.cleanup(false) })
 }
 
 /// Returns whether a URL or `key=value` connection string sets any of these parameters.

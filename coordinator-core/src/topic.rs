@@ -1,7 +1,9 @@
 //! Bus topics.
 
+use std::any::Any;
 use std::fmt;
 use std::marker::PhantomData;
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -29,12 +31,16 @@ pub struct Topic<T = Bytes> {
     payload: PhantomData<fn() -> T>,
 }
 
-/// Both variants are cheap to clone, which matters because every message carries its topic.
+/// All variants are cheap to clone, which matters because every message carries its topic.
 #[derive(Clone)]
 enum TopicName {
     Static(&'static str),
     Shared(Arc<str>),
+    Tagged(Arc<(String, Tag)>),
 }
+
+/// The bounds preserve the auto traits of [`Topic`].
+type Tag = Arc<dyn Any + Send + Sync + RefUnwindSafe>;
 
 impl<T> Topic<T> {
     /// Creates a topic with a static name.
@@ -75,6 +81,22 @@ impl<T> Topic<T> {
         match &self.name {
             TopicName::Static(name) => name,
             TopicName::Shared(name) => name,
+            TopicName::Tagged(tagged) => &tagged.0,
+        }
+    }
+
+    /// Returns an equal topic that carries `tag` to a backend. Not part of the public API.
+    #[doc(hidden)]
+    pub fn __with_tag(&self, tag: Tag) -> Self {
+        Self { name: TopicName::Tagged(Arc::new((self.name().to_owned(), tag))), ..self.clone() }
+    }
+
+    /// Returns the tag from [`Self::__with_tag`]. Not part of the public API.
+    #[doc(hidden)]
+    pub fn __tag(&self) -> Option<&dyn Any> {
+        match &self.name {
+            TopicName::Tagged(tagged) => Some(&*tagged.1),
+            TopicName::Static(_) | TopicName::Shared(_) => None,
         }
     }
 

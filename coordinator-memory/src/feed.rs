@@ -3,9 +3,11 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use coordinator_backend_kit::__private::offer_consumer_log;
 use coordinator_backend_kit::{StoreError, check_batch, check_topic};
 use coordinator_core::{
-    BusError, Capabilities, ClusterBus, Cursor, Feed, FeedEvent, Frame, Start, Topic, async_trait,
+    BusError, Capabilities, ClusterBus, Cursor, Feed, FeedEvent, Frame, FrameKind, Start, Topic,
+    async_trait,
 };
 use tokio::time::{Instant, sleep_until};
 
@@ -38,10 +40,12 @@ impl ClusterBus for Connection {
         let faults = self.reach_bus().await.map_err(failed)?;
         let delivery = faults.draw_publish(&self.link.random);
         if !delivery.request_lost {
-            if self.is_durable {
-                self.store(batch);
+            for (frames, is_stored) in self.runs(batch) {
+                if is_stored {
+                    self.store(frames);
+                }
+                self.server.bus.publish(frames, &self.link, is_stored);
             }
-            self.server.bus.publish(batch, &self.link, self.is_durable);
         }
         if delivery.request_lost || delivery.reply_lost {
             return Err(failed(self.reply_timeout().await));
@@ -50,6 +54,9 @@ impl ClusterBus for Connection {
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
+        if let Some(feed) = offer_consumer_log(topics, || Arc::new(self.clone())) {
+            return Ok(feed);
+        }
         if topics.iter().any(Topic::is_channel) {
             start.__must_be_now_or("use a topic, because a channel's messages aren't stored")?;
         }
@@ -103,7 +110,7 @@ impl ClusterBus for Connection {
 
 impl Connection {
     /// Checks that the bus is reachable and returns the link's faults.
-    async fn reach_bus(&self) -> Result<Faults, StoreError> {
+    pub(crate) async fn reach_bus(&self) -> Result<Faults, StoreError> {
         self.check_running().await?;
         let faults = self.link.faults();
         if faults.cut_bus {
@@ -112,18 +119,35 @@ impl Connection {
         Ok(faults)
     }
 
-    /// Appends the frames to the log. As on real stores, messages on channels aren't stored.
+    /// Divides a batch into runs of frames, and returns whether each is stored (U36).
+    fn runs<'a>(&self, batch: &'a [Frame]) -> Vec<(&'a [Frame], bool)> {
+        let state = self.server.state.lock();
+        let is_stored = |frame: &Frame| self.is_durable || state.data.log.is_marked(&frame.topic);
+        batch
+            .chunk_by(|one, next| is_stored(one) == is_stored(next))
+            .map(|frames| (frames, frames.first().is_some_and(is_stored)))
+            .collect()
+    }
+
+    /// Appends the frames to the log. As on real stores, messages on channels aren't stored, and
+    /// neither are a best-effort publisher's beacons.
     fn store(&self, batch: &[Frame]) {
         let mut state = self.server.state.lock();
         state.sweep_log(self.server.settings.retention);
         for frame in batch.iter().filter(|frame| !frame.topic.is_channel()) {
-            state.store_message(frame);
+            if self.is_durable || frame.kind == FrameKind::Message {
+                state.store_message(frame);
+            }
         }
         drop(state);
         self.server.bus.appended.notify_waiters();
     }
 
-    fn log_reader(&self, topics: &BTreeSet<Topic>, start: &Start) -> Result<LogReader, BadCursor> {
+    pub(crate) fn log_reader(
+        &self,
+        topics: &BTreeSet<Topic>,
+        start: &Start,
+    ) -> Result<LogReader, BadCursor> {
         let settings = &self.server.settings;
         let mut state = self.server.state.lock();
         state.sweep_log(settings.retention);

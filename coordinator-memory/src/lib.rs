@@ -167,6 +167,7 @@ mod bus;
 mod changes;
 mod checkpoints;
 mod connection;
+mod consumer_log;
 mod faults;
 mod feed;
 mod feed_queue;

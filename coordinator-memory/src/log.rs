@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use coordinator_core::{Frame, FrameKind, Instance, Topic};
+use coordinator_core::{Frame, FrameKind, Group, Instance, Keyspace, Topic};
 
 /// Messages are numbered from 1 across all topics, in the order in which they were published.
 #[derive(Debug, Clone, Default)]
@@ -13,6 +13,8 @@ pub(crate) struct Log {
     topics: BTreeMap<Topic, TopicLog>,
     /// The number, time and topic of every retained message, oldest first.
     arrivals: VecDeque<(u64, Duration, Topic)>,
+    /// The topic that each keyspace consumes (U36).
+    pub(crate) marks: BTreeMap<(Group, Keyspace), Topic>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -38,6 +40,10 @@ impl Log {
         self.last_number += 1;
         topic.messages.push_back((self.last_number, frame.clone()));
         self.arrivals.push_back((self.last_number, now, frame.topic.clone()));
+    }
+
+    pub(crate) fn is_marked(&self, topic: &Topic) -> bool {
+        self.marks.values().any(|marked| marked == topic)
     }
 
     /// Returns when a retained message was stored.

@@ -50,6 +50,10 @@ impl LogReader {
         Ok(Self { topics, store, position })
     }
 
+    pub(crate) fn cursor(&self) -> Cursor {
+        self.position.cursor()
+    }
+
     /// Returns the next gap or message, or `None` at the end of the log.
     pub(crate) fn next(&mut self, data: &StoreData) -> Option<FeedEvent> {
         if let Some(gap) = self.skip_reset(data).or_else(|| self.skip_deleted(data)) {

@@ -227,7 +227,7 @@ fn wire_name(group: &Group, topic: &str) -> String {
 
 /// Extracts the cause from a backend error, so that it can be rewrapped with the user-facing topic
 /// name.
-fn into_cause(error: BusError) -> BoxError {
+pub(crate) fn into_cause(error: BusError) -> BoxError {
     match error {
         BusError::Unavailable { source, .. }
         | BusError::Indeterminate { source, .. }

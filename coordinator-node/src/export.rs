@@ -19,6 +19,7 @@
 //! These methods use blocking file I/O, so don't call them on a runtime that also holds leases.
 
 mod checks;
+mod consumers;
 mod error;
 mod file;
 mod import;
@@ -161,6 +162,9 @@ impl GroupState {
     /// Copies this group to that of `target`, verifies the copy, and marks this group as moved. The
     /// fleet must be stopped, and the target's group must be unused unless you
     /// [replace](Self::replace) it. It is safe to drop this future and repeat the call.
+    ///
+    /// Messages aren't copied, so this returns [`StateError::NeedsForce`] if a topic consumer has unread
+    /// ones.
     ///
     /// Processes that still use the old store show `location` in their error. If it is a URL, its
     /// passwords are removed first.

@@ -8,6 +8,7 @@ mod preview;
 mod repeats;
 mod reset;
 mod resize;
+mod retire;
 mod source;
 mod store;
 

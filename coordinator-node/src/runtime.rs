@@ -30,4 +30,5 @@ pub(crate) mod shared_reads;
 pub(crate) mod source_record;
 pub(crate) mod spans;
 pub(crate) mod tasks;
+pub(crate) mod topic_log;
 pub(crate) mod watch;

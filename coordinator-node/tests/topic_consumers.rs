@@ -2,13 +2,18 @@
 
 mod data_loss;
 mod lag;
+mod marks;
+#[cfg(feature = "export")]
+mod moves;
 mod poison;
 mod save_every;
 mod sharded;
 mod sources;
+mod start;
 
 use std::time::Duration;
 
+use coordinator_backend_kit::__private::find_consumer_log;
 use coordinator_memory::MemoryStore;
 use coordinator_node::{
     Bytes, ConsumeError, Incoming, Node, OwnedShard, ShardConfig, Shards, Start, Topic,
@@ -35,6 +40,22 @@ async fn own(node: &Node, count: u16) -> (Shards, OwnedShard) {
     let mut shards = node.shards(ShardConfig::new("shipping", count)).await.unwrap();
     let shard = within(120.0, shards.next()).await.unwrap();
     (shards, shard)
+}
+
+async fn forget_mark(store: &MemoryStore) {
+    let bus = store.connect("tool").bus.unwrap();
+    let log = find_consumer_log(&*bus, &ORDERS.untyped()).await.unwrap().unwrap();
+    log.unmark(&"test".into(), &"shipping".into()).await.unwrap();
+}
+
+/// Starts a member whose consumer handles everything, and stops it again.
+async fn run_consumer(store: &MemoryStore) -> Vec<String> {
+    let node = durable(store, "consumer").await;
+    let (shards, shard) = own(&node, 1).await;
+    let items = remaining(&shard).await;
+    drop((shard, shards));
+    node.shutdown().await.unwrap();
+    items
 }
 
 /// Describes the next item, or returns `None` at the end or after 5 idle seconds.
@@ -73,6 +94,8 @@ async fn a_message_without_a_cursor_is_delivered_and_keeps_the_position() {
     let mut consumer = shard.consume(&ORDERS).await.unwrap();
     publish(&a, &["1"]).await;
     assert_eq!(next(&mut consumer).await.unwrap(), "1");
+    // Version 0.1.7 ignores the mark.
+    forget_mark(&store).await;
     publish(&node(&store, "script").await, &["x", "y"]).await;
     assert_eq!(next(&mut consumer).await.unwrap(), "x");
     assert_eq!(next(&mut consumer).await.unwrap(), "y");

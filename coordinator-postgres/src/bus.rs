@@ -1,7 +1,9 @@
 //! The message bus. Small messages are sent with NOTIFY, and large or durable ones are stored as
-//! rows. A process publishes either best-effort or durable messages, but receives both (U20).
+//! rows. A best-effort process only stores the messages that have a consumer (U36). Every process
+//! receives both kinds (U20).
 
 mod channels;
+mod consumer_log;
 mod janitor;
 mod large_payloads;
 mod log;
@@ -12,7 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::RuntimeShutdown;
+use coordinator_backend_kit::__private::{MarkCache, RuntimeShutdown, offer_consumer_log};
 use coordinator_backend_kit::{SubscriberQueue, check_batch, check_topic, lenient_timeout};
 use coordinator_core::{
     BusError, Capabilities, ClusterBus, Cursor, ErrorKind, Feed, FeedEvent, Frame, FrameKind,
@@ -26,6 +28,7 @@ use crate::error::ConnectError;
 use crate::notifier::NotificationKind;
 use crate::packet::{self, Charset, Reference};
 use crate::store_error::StoreError;
+use consumer_log::PostgresConsumerLog;
 use janitor::BusJanitor;
 use log::{Log, LogFeed, ReadState};
 use outbox::CommitWatcher;
@@ -49,6 +52,7 @@ pub(crate) struct PostgresBus {
     commit_watcher: Option<CommitWatcher>,
     janitor: BusJanitor,
     spill: Spill,
+    marks: MarkCache,
     /// Serializes LISTEN and UNLISTEN, so that a departing subscriber can't undo a new subscriber's
     /// LISTEN.
     listen_mutex: Arc<tokio::sync::Mutex<()>>,
@@ -84,6 +88,7 @@ impl PostgresBus {
             log: Arc::new(Log::new(pool, cursors, connections.runtime.clone())),
             janitor: BusJanitor::start(&connections),
             spill: config.spill,
+            marks: MarkCache::default(),
             listen_mutex: Arc::default(),
             shutdown: RuntimeShutdown::of_current(),
             connections,
@@ -118,6 +123,21 @@ impl PostgresBus {
             row: row.map_err(|error| error.into_bus_error("publish to", &frame.topic))?,
             bytes: frame.payload.len() as u64,
         })
+    }
+
+    /// Publishes from a best-effort process, which still stores the messages on marked topics (U36).
+    async fn send_or_store(&self, batch: &[Frame], topic: &Topic) -> Result<(), BusError> {
+        let read = |group| consumer_log::marked_topics(&self.connections, &self.publisher, group);
+        let routed = self.marks.route(batch, read).await;
+        let routed = routed.map_err(|error| error.into_bus_error("publish to", topic))?;
+        // Store last, because a retry of the batch is deduplicated unless a consumer has restarted.
+        if let Some(first) = routed.best_effort.first() {
+            self.send(&routed.best_effort, &first.topic).await?;
+        }
+        match routed.stored.first() {
+            Some(first) => self.store(&routed.stored, &first.topic).await,
+            None => Ok(()),
+        }
     }
 
     async fn send(&self, batch: &[Frame], topic: &Topic) -> Result<(), BusError> {
@@ -250,11 +270,15 @@ impl ClusterBus for PostgresBus {
             .map_err(|error| error.into_bus_error("publish to", &first.topic))?;
         match self.spill {
             Spill::Always => self.store(batch, &first.topic).await,
-            Spill::Overflow | Spill::Never => self.send(batch, &first.topic).await,
+            Spill::Overflow | Spill::Never => self.send_or_store(batch, &first.topic).await,
         }
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
+        let consumer_log = || PostgresConsumerLog::new(&self.connections, &self.log);
+        if let Some(feed) = offer_consumer_log(topics, || Arc::new(consumer_log())) {
+            return Ok(feed);
+        }
         for topic in topics {
             check_topic("subscribe to", topic)?;
         }

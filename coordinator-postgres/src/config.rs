@@ -418,7 +418,7 @@ impl PostgresConfig {
     /// Sets how long durable messages are kept. If processes set different values, the shortest
     /// applies.
     ///
-    /// Defaults to 24 hours or the retention recorded in the store, whichever is longer. Messages
+    /// Defaults to the retention recorded in the store, or to 24 hours if there is none. Messages
     /// published from SQL are stored only after a process has recorded a retention.
     pub fn retention(mut self, retention: Duration) -> Self {
         self.retention = retention;

@@ -1,9 +1,10 @@
 -- Appends packets to a topic's log and publishes a notice for each.
 --
 -- KEYS: identity (unused), stream, log metadata
--- ARGV: 'PUBLISH' or 'SPUBLISH', notice channel, entry limit or '', retention in milliseconds,
---       maximum size of a packet sent inside its notice, then a message count and a packet for
---       each entry
+-- ARGV: 'PUBLISH' or 'SPUBLISH', notice channel, the caller's retention in milliseconds and its
+--       entry limit (each '' if it sets none), the default retention and entry limit (both '' with
+--       `cleanup=false`), maximum size of a packet sent inside its notice, then a message count and
+--       a packet for each entry
 -- Replies:
 --   {retention, entry limit}  the limits in effect before this call
 --   {}                        there is no entry limit (`cleanup=false`), so the log wasn't trimmed
@@ -13,13 +14,20 @@ local numbers = require('numbers')
 local now = require('clock').now
 
 local stream_key, meta_key = KEYS[2], KEYS[3]
-local publish, channel, max_entries, retention = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
-local max_inline_bytes = tonumber(ARGV[5])
+local publish, channel, retention, max_entries = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+local default_retention, default_max_entries = ARGV[5], ARGV[6]
+local max_inline_bytes = tonumber(ARGV[7])
 
 local birth, next_trim, stored_retention, stored_max_entries =
   unpack(redis.call('HMGET', meta_key, 'birth', 'tidy', 'kept', 'entries'))
+if retention == '' then
+  retention = stored_retention or default_retention
+end
+if max_entries == '' and default_max_entries ~= '' then
+  max_entries = stored_max_entries or default_max_entries
+end
 local log_identity = log.identity(meta_key, birth)
-for i = 6, #ARGV, 2 do
+for i = 8, #ARGV, 2 do
   local count, packet = tonumber(ARGV[i]), ARGV[i + 1]
   local first = numbers.format(redis.call('HINCRBY', meta_key, 'last', count) - count + 1)
   local id = max_entries == '' and redis.call('XADD', stream_key, '*', 'n', first, 'p', packet)

@@ -2,7 +2,7 @@
 --
 -- KEYS: identity (unused), stream, log metadata
 -- ARGV: first entry ID (inclusive), soft limit on the page size in bytes, minimum lifetime of the
---       metadata in milliseconds
+--       metadata, retention or '' (both in milliseconds), entry limit or ''
 -- Reply: {log identity, last message number, 1 if more entries may follow or else 0,
 --         {{entry ID, first message number, packet}, ...}}
 local log = require('log')
@@ -12,7 +12,7 @@ local BATCH = 16
 local stream_key, meta_key = KEYS[2], KEYS[3]
 local from, max_bytes = ARGV[1], tonumber(ARGV[2])
 
-local log_identity, last_number = log.open(meta_key, ARGV[3])
+local log_identity, last_number = log.open(stream_key, meta_key, unpack(ARGV, 3))
 local entries, bytes = {}, 0
 local has_more
 repeat

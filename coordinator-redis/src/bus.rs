@@ -1,11 +1,12 @@
 //! The message bus.
 //!
 //! Best-effort messages are published on pub/sub channels. Durable messages are appended to
-//! streams, and each new entry is announced on a channel. A process publishes in one mode but
-//! receives both.
+//! streams, and each new entry is announced on a channel. A best-effort process only stores the
+//! messages that have a consumer (U36). Every process receives both kinds.
 
 mod channel_users;
 mod channels;
+mod consumer_log;
 mod database;
 mod large_payloads;
 mod live_feed;
@@ -18,6 +19,7 @@ mod subscribe_barrier;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coordinator_backend_kit::__private::offer_consumer_log;
 use coordinator_backend_kit::{DialOnce, StoreError, check_topic};
 use coordinator_core::{
     BusError, Capabilities, ClusterBus, Cursor, Feed, FeedEvent, Frame, Start, Topic, async_trait,
@@ -27,6 +29,7 @@ use crate::connections::Connections;
 use crate::names::Names;
 use crate::scan::scan_keys;
 use channels::Channels;
+use consumer_log::RedisConsumerLog;
 use database::DatabaseHeader;
 use live_feed::LiveFeed;
 use log::{Log, LogFeed, LogRouter};
@@ -84,9 +87,8 @@ impl RedisBus {
             log: LogRouter::new(database()),
         });
         let log = Arc::new(Log::new(connections.clone()));
-        let durable_log = connections.config.durable.then(|| log.clone());
         Self {
-            publisher: Publisher::new(connections.clone(), durable_log),
+            publisher: Publisher::new(connections.clone(), log.clone()),
             pubsub: DialOnce::on(connections.runtime.clone()),
             channels: Channels::new(connections.runtime.clone()),
             connections,
@@ -123,6 +125,10 @@ impl ClusterBus for RedisBus {
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
+        let consumer_log = || RedisConsumerLog::new(&self.connections, &self.log);
+        if let Some(feed) = offer_consumer_log(topics, || Arc::new(consumer_log())) {
+            return Ok(feed);
+        }
         for topic in topics {
             check_topic("subscribe to", topic)?;
         }
@@ -185,7 +191,8 @@ struct CombinedFeed {
 impl Feed for CombinedFeed {
     async fn next(&mut self) -> Option<FeedEvent> {
         loop {
-            if let Some(event) = self.log.pop().or_else(|| self.live.queue.pop()) {
+            // A publisher's best-effort messages precede those that it stores for a new mark (U36).
+            if let Some(event) = self.live.queue.pop().or_else(|| self.log.pop()) {
                 return Some(event);
             }
             tokio::select! {

@@ -41,6 +41,9 @@ impl std::str::FromStr for ClientKind {
     }
 }
 
+pub(crate) const DEFAULT_RETENTION: Duration = Duration::from_hours(24);
+pub(crate) const DEFAULT_LOG_ENTRIES: u64 = 100_000;
+
 /// Settings for [`RedisBackend::connect`].
 ///
 /// ```
@@ -108,14 +111,14 @@ pub struct RedisConfig {
     /// Whether to store messages in a Redis stream per topic, so that subscribers can replay them
     /// from a cursor. Defaults to `false`.
     pub durable: bool,
-    /// How long durable messages are kept. Defaults to 24 hours. Very large values, such as
-    /// `Duration::MAX`, are capped at 50 years.
+    /// How long durable messages are kept. Defaults to the period that is recorded for the topic, or to
+    /// 24 hours if there is none. Very large values, such as `Duration::MAX`, are capped at 50 years.
     ///
-    /// If processes disagree, the shortest `retention` and the lowest `log_entries` apply, and a
+    /// If processes set different values, the shortest `retention` and the lowest `log_entries` apply, and a
     /// warning is logged.
     pub retention: Duration,
     /// The approximate maximum number of entries in a topic's stream; Redis may keep a few more.
-    /// Each entry holds a batch of messages. Defaults to 100,000.
+    /// Each entry holds a batch of messages. Defaults to the recorded limit, or to 100,000.
     pub log_entries: u64,
     /// Whether this process trims durable messages and records its settings in the store. Defaults
     /// to `true`.
@@ -156,6 +159,9 @@ pub struct RedisConfig {
     pub(crate) credentials: Option<CredentialProvider>,
     /// Distinguishes an explicit `max_ttl` of 30 s from the default (I4).
     max_ttl_is_set: bool,
+    /// These distinguish explicit limits from the defaults, which yield to recorded ones (U14).
+    retention_is_set: bool,
+    log_entries_is_set: bool,
     /// Set by [`inspect_only`](crate::__private::inspect_only).
     pub(crate) is_inspector: bool,
     /// Set by [`read_only`](crate::__private::read_only).
@@ -199,8 +205,8 @@ impl RedisConfig {
             accept_eviction: None,
             accept_split_brain: false,
             durable: false,
-            retention: Duration::from_hours(24),
-            log_entries: 100_000,
+            retention: DEFAULT_RETENTION,
+            log_entries: DEFAULT_LOG_ENTRIES,
             cleanup: true,
             sharded: true,
             listen_bytes: 16 * 1024 * 1024,
@@ -209,6 +215,8 @@ impl RedisConfig {
             response_timeout: Duration::from_secs(10),
             credentials: None,
             max_ttl_is_set: false,
+            retention_is_set: false,
+            log_entries_is_set: false,
             is_inspector: false,
             is_read_only: false,
             accepts_replica: false,
@@ -253,6 +261,7 @@ impl RedisConfig {
         }
         for parameter in query.take_all(&["retention", "retention_seconds"])? {
             self.retention = Duration::parse(&parameter)?;
+            self.retention_is_set = true;
         }
         for parameter in query.take_all(&["connect_timeout"])? {
             self.connect_timeout = Duration::parse(&parameter)?;
@@ -269,6 +278,7 @@ impl RedisConfig {
         query.set("accept_split_brain", &mut self.accept_split_brain)?;
         query.set("durable", &mut self.durable)?;
         query.set("cleanup", &mut self.cleanup)?;
+        self.log_entries_is_set |= query.has("log_entries");
         query.set("log_entries", &mut self.log_entries)?;
         query.set("sharded", &mut self.sharded)?;
         query.set("listen_bytes", &mut self.listen_bytes)?;
@@ -357,13 +367,25 @@ impl RedisConfig {
     /// Sets how long durable messages are kept.
     pub fn retention(mut self, duration: Duration) -> Self {
         self.retention = duration;
+        self.retention_is_set = true;
         self
+    }
+
+    /// Returns `retention` if the application set it.
+    pub(crate) fn explicit_retention(&self) -> Option<Duration> {
+        Some(self.retention).filter(|it| self.retention_is_set || *it != DEFAULT_RETENTION)
     }
 
     /// Sets how many entries each topic's stream keeps.
     pub fn log_entries(mut self, entries: u64) -> Self {
         self.log_entries = entries;
+        self.log_entries_is_set = true;
         self
+    }
+
+    /// Returns `log_entries` if the application set it.
+    pub(crate) fn explicit_log_entries(&self) -> Option<u64> {
+        Some(self.log_entries).filter(|it| self.log_entries_is_set || *it != DEFAULT_LOG_ENTRIES)
     }
 
     /// Sets whether this process trims stored messages and records its settings in the store.

@@ -150,6 +150,7 @@
 //! | | `lives:`, `expiry:`, `names:`, `profiles:`, `reports:` | Members |
 //! | | `graves:` | Tombstones |
 //! | | `named:` | Keyspace index |
+//! | | `marks:` | The topic that each keyspace consumes |
 //! | | `assignment:<keyspace>`, `checkpoints:<keyspace>` | Shard assignment and checkpoints |
 //! | `{<namespace>:<topic>}:` | `log:`, `log-meta:` | Durable messages |
 //! | `{<namespace>:<random>}:` | `aside:` | A large payload |
@@ -160,11 +161,11 @@
 //!
 //! | Data | Deleted |
 //! |---|---|
-//! | Durable messages | Beyond the lowest `retention` or `log_entries` of any publisher. An idle stream expires after twice the retention. |
+//! | Durable messages | Beyond the lowest `retention` or `log_entries` that any process sets. An idle stream expires after twice the retention. |
 //! | A durable topic's metadata | Three to four times the retention after the topic was last written or read, or later if the retention is shorter than the time between polls |
 //! | Locks, elections and their queues | Two to three minutes after release or expiry, if there are no waiters |
 //! | Departed members, assignments and groups | Once unused, and their incarnations, epochs and versions are seven days behind the server clock |
-//! | Checkpoints and their keyspace's assignment | Never |
+//! | Checkpoints, and their keyspace's assignment and mark | Never |
 //!
 //! Each lock name uses about 600 bytes until it is deleted, so creating 100 new names per second
 //! uses about 11 MB. The namespace records the highest deleted token, and new tokens are always

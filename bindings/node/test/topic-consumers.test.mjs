@@ -20,7 +20,7 @@ async function first(shard) {
   for await (const message of shard.consume('orders')) return message.text
 }
 
-test('a message without a cursor keeps the position', async t => {
+test('a publisher with the default URL reaches a consumer that is down', async t => {
   const node = await durable(t)
   const seen = []
   node.shards('shipping', { count: 1 }, async shard => {
@@ -28,14 +28,11 @@ test('a message without a cursor keeps the position', async t => {
   })
   await publish(node, '1')
   await until(() => seen.length === 1)
-  await publish(await t.connect(), 'not stored')
-  await until(() => seen.length === 2)
-  assert.equal(seen[1].cursor, null)
-  await t.logged(/no cursor.*spill=always/)
   await node.close()
 
+  await publish(await t.connect(), '2')
   const successor = await durable(t)
-  await publish(successor, '2')
+  await publish(successor, '3')
   assert.equal(await onShard(successor, first), '2')
 })
 
@@ -106,7 +103,8 @@ for (const ending of ['continue', 'break']) {
       }
     })
     await handling
-    assert.doesNotMatch(await node.metrics(), /operation="save"/)
+    // Only the start position has been saved.
+    assert.match(await node.metrics(), /operation="save"\S* 1$/m)
     await service.stop({ drain: true })
     assert.equal(await onShard(await durable(t), first), ending === 'break' ? '3' : '4')
   })

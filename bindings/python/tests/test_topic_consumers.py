@@ -42,24 +42,90 @@ def first(shard):
     return next(iter(shard.consume("orders"))).text
 
 
+def saves(node):
+    found = re.search(r'operation="save"\S* (\d+)', node.metrics())
+    return int(found[1]) if found else 0
+
+
+def start_and_stop(url):
+    """Run a consumer that stops during its first message, so that it saves no message's cursor."""
+    with sync.Node(url, group="test") as node:
+        node.publish("orders", "first")
+        assert on_shard(node, first) == "first"
+
+
+def until_last(shard):
+    """Return the text of each message, and the cause of each gap, up to the message "last"."""
+    seen = []
+    for incoming in shard.consume("orders"):
+        seen.append(incoming.cause if isinstance(incoming, Gap) else incoming.text)
+        if seen[-1] == "last":
+            break
+    return seen
+
+
+def restart(url):
+    with sync.Node(url, group="test") as node:
+        node.publish("orders", "last")
+        return on_shard(node, until_last)
+
+
 @on("memory", "postgres", "redis")
-def test_a_message_without_a_cursor_keeps_the_position(url, blocking):
-    seen = queue.Queue()
-    with sync.Node(durable(url), group="test") as node:
+def test_a_publisher_with_the_default_url_reaches_a_consumer_that_is_down(url, blocking):
+    start_and_stop(durable(url))
+    blocking.publish("orders", "1")
+    assert restart(durable(url)) == ["first", "1", "last"]
 
-        @node.shards("shipping", count=1)
-        def consume(shard):
-            for message in shard.consume("orders"):
-                seen.put(message)
 
-        node.publish("orders", "1")
-        assert seen.get(timeout=DEADLINE).text == "1"
-        blocking.publish("orders", "not stored")
-        assert seen.get(timeout=DEADLINE).cursor is None
+@on("postgres", "redis")
+def test_the_command_stores_messages_until_the_checkpoint_is_deleted(url):
+    def run(arguments):
+        done = run_in_shell(f"coordinator {arguments} --group test", url)
+        assert done.returncode == 0, done.stderr
 
-    with sync.Node(durable(url), group="test") as successor:
-        successor.publish("orders", "2")
-        assert on_shard(successor, first) == "2"
+    start_and_stop(durable(url))
+    run("bus publish orders 1")
+    run("checkpoint reset --all shipping")
+    run("bus publish orders 2")
+    run("checkpoint delete --all shipping")
+    run("bus publish orders 3")
+    assert restart(durable(url)) == ["first", "1", "2", "last"]
+
+
+@on("postgres")
+def test_sql_reaches_a_consumer_that_records_no_retention(url, postgres, unique):
+    url = f"{durable(url)}&cleanup=false"
+    start_and_stop(url)
+    postgres.execute(f"select {unique}.publish('test', 'orders', '1')")
+    assert restart(url) == ["first", "1", "last"]
+
+
+@on("redis")
+def test_a_first_message_that_expires_is_a_gap(url, redis_client, unique):
+    start_and_stop(durable(url))
+    assert redis_client.delete(f"{{{unique}:test/topic/orders}}:log:") == 1
+    assert restart(durable(url)) == ["retention", "last"]
+
+
+@on("redis")
+def test_a_publisher_with_the_default_url_uses_the_consumers_limits(url, redis_client, unique):
+    start_and_stop(f"{durable(url)}&retention=72h&log_entries=500000")
+    metadata = f"{{{unique}:test/topic/orders}}:log-meta:"
+    for script_url in [url, durable(url)]:
+        redis_client.hdel(metadata, "tidy")
+        with sync.Node(script_url, group="test") as script:
+            script.publish("orders", "1")
+        assert redis_client.hmget(metadata, "kept", "entries") == [b"259200000", b"500000"]
+
+
+@on("postgres", "redis")
+def test_move_refuses_to_leave_unread_messages_behind(url, sqlite_url):
+    start_and_stop(durable(url))
+    refused = run_in_shell(f"coordinator move {sqlite_url} --group test", url)
+    assert refused.returncode == 1
+    assert "`shipping` (topic `orders`)" in refused.stderr
+    assert "--force" in refused.stderr
+    assert restart(durable(url)) == ["first", "last"]
 
 
 async def test_asyncio_keeps_the_position_and_repeats_a_failed_message(url, peer):
@@ -76,8 +142,8 @@ async def test_asyncio_keeps_the_position_and_repeats_a_failed_message(url, peer
         node.shards("shipping", count=1)(consume)
         await node.publish("orders", "1")
         assert await soon(seen.get()) == "1"
-        await peer.publish("orders", "not stored")
-        assert await soon(seen.get()) == "not stored"
+        await peer.publish("orders", "best effort")
+        assert await soon(seen.get()) == "best effort"
 
     async with connect(durable(url), group="test") as successor:
         successor.shards("shipping", count=1)(consume)
@@ -177,7 +243,7 @@ def test_save_every_repeats_no_handled_message_after_a_handoff(url, breaks, expe
                         break
 
         assert handling.wait(DEADLINE)
-        assert 'operation="save"' not in node.metrics()
+        assert saves(node) == 1  # the start position
 
     with sync.Node(durable(url), group="test") as successor:
         assert on_shard(successor, first) == expected
@@ -192,7 +258,7 @@ def test_save_every_saves_while_the_loop_waits(url):
             for _ in shard.consume("orders", save_every=timedelta(milliseconds=50)):
                 pass
 
-        block_until(lambda: 'operation="save"' in node.metrics())
+        block_until(lambda: saves(node) == 2)
 
 
 @pytest.mark.parametrize("interval", [-1, float("nan"), "1s"])

@@ -5,6 +5,7 @@ mod cleanup;
 mod clock;
 mod extended;
 mod listing;
+mod marks;
 mod pacing;
 mod settings;
 mod tombstones;

@@ -49,11 +49,13 @@ pub(crate) enum Command {
   coordinator checkpoint reset --all orders --live
   coordinator checkpoint reset --all invoices --to 1500 --new-shards 64")]
     Reset(Reset),
-    /// Delete the checkpoints of items that have been removed from their set
+    /// Delete the checkpoints of items that have been removed from their set, or of a retired keyspace
     ///
-    /// This prints the old positions. An item that is added again starts from the beginning.
+    /// This prints the old positions. An item that is added again starts from the beginning. If the
+    /// keyspace consumed a topic, best-effort publishers stop storing that topic's messages.
     #[command(after_help = "Examples:
-  coordinator checkpoint delete tenants/acme tenants/initech")]
+  coordinator checkpoint delete tenants/acme tenants/initech
+  coordinator checkpoint delete --all shipping")]
     Delete(Delete),
     /// Forget which table or topic a keyspace consumes, and keep its positions
     ///

@@ -246,8 +246,11 @@ fn note_wait(owner: &str) {
 #[derive(clap::Args)]
 pub(crate) struct Delete {
     /// The removed items, such as tenants/acme
-    #[arg(value_name = "SET/ITEM", required = true)]
+    #[arg(value_name = "SET/ITEM", required_unless_present = "all")]
     items: Vec<WorkName>,
+    /// Delete every position of this keyspace, which no member may be running
+    #[arg(long, value_name = "KEYSPACE", conflicts_with = "items")]
+    all: Option<String>,
     #[command(flatten)]
     output: Output,
 }
@@ -255,6 +258,13 @@ pub(crate) struct Delete {
 impl Delete {
     /// Prints each result immediately, so that a failure doesn't hide the earlier positions.
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        if let Some(name) = &self.all {
+            let Keyspace { name, .. } = fleet::keyspace(operator, name).await?;
+            let placement = operator.placement();
+            let previous = placement.delete_checkpoints(&*name).await?;
+            let done = format!("deleted the checkpoints of `{name}`");
+            return report(self.output, &done, &name, &previous);
+        }
         for name in &self.items {
             let located = name.locate(operator).await?;
             let work = located.id();

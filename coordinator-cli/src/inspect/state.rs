@@ -96,7 +96,8 @@ pub(crate) struct Move {
     /// Overwrite the group's data in the new store, for example to move again after a rollback
     #[arg(long)]
     replace: bool,
-    /// Move the group even if it is empty, or if some checkpoints can't be exported
+    /// Move the group even if it is empty, a topic consumer has unread messages, or some checkpoints
+    /// can't be exported
     ///
     /// With --replace, this also repeats a finished move, which discards the group's progress on
     /// the new store.

@@ -227,6 +227,12 @@ pub struct ShardSubscription<T> {
 }
 
 impl<T: Payload> ShardSubscription<T> {
+    /// Returns the cursor of the next [`ShardEvent::Progress`] without waiting for it, if the shard has
+    /// caught up.
+    pub(crate) fn progress(&self) -> Option<Cursor> {
+        self.shared.update(|fanout| fanout.progress(self.id))
+    }
+
     /// Returns the next event, or `None` once the node or its runtime has shut down. Retries
     /// through outages.
     ///

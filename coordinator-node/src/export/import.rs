@@ -16,7 +16,7 @@ use super::file::ExportFile;
 use super::record::Record;
 use super::report::{ImportPlan, Outcome, Step, Warning};
 use super::store::{CONCURRENCY, Checkpoints, Store, timestamp};
-use super::{Result, checks, inventory};
+use super::{Result, checks, consumers, inventory};
 use crate::runtime::control_store;
 use crate::runtime::group_mark::{Mark, Phase};
 use crate::schedule::relocation::Relocation;
@@ -123,6 +123,7 @@ impl Import<'_> {
     pub(super) async fn run(&self) -> Result<()> {
         // Checkpoints go first, because they don't have to wait for a new store's quarantine.
         self.write_checkpoints().await?;
+        consumers::mark_topics(self.store, self.file).await?;
         self.write_documents().await?;
         self.wait_for_clock().await?;
         self.verify_checkpoints().await?;

@@ -10,7 +10,7 @@ use super::file::ExportFile;
 use super::import::{self, Import};
 use super::report::{MovePlan, Outcome, Step, Summary};
 use super::store::{Store, timestamp};
-use super::{Result, checks, reading, replace};
+use super::{Result, checks, consumers, reading, replace};
 use crate::runtime::group_mark::{Mark, Phase};
 use crate::schedule::relocation::Relocation;
 
@@ -160,6 +160,7 @@ impl Move<'_> {
         let target = &self.target;
         checks::ensure_stopped(source).await?;
         let file = self.read().await?;
+        self.ensure_consumed(&file).await?;
         if let Mode::Replace { .. } = mode {
             self.prepare_replacement(&target_mark, id, &file).await?;
         }
@@ -181,8 +182,19 @@ impl Move<'_> {
         if reread.digest != file.contents.digest {
             return Err(source.changed());
         }
+        // Nor does it stop a publisher.
+        self.ensure_consumed(&file).await?;
         let summary = Summary { is_backup: false, ..reread.summary };
         Ok((summary, mark))
+    }
+
+    /// Refuses to leave a consumer's unread messages behind (U37), unless the source is already closed
+    /// for good.
+    async fn ensure_consumed(&self, file: &ExportFile) -> Result<()> {
+        if self.is_forced || self.source.mark().await?.phase == Phase::Moved {
+            return Ok(());
+        }
+        consumers::ensure_caught_up(&self.source, file).await
     }
 
     async fn prepare_replacement(

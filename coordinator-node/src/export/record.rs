@@ -29,7 +29,7 @@ pub(super) struct Shards {
     pub(super) name: String,
     /// `None` for the dense layout.
     #[serde(rename = "shards")]
-    count: Option<u16>,
+    pub(super) count: Option<u16>,
     #[serde(with = "RoutingName")]
     routing: Routing,
     /// Whether a resize from `count` shards was interrupted.

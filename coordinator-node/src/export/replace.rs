@@ -16,7 +16,7 @@ use super::import::{self, Import, Split};
 use super::record::Record;
 use super::report::{ImportPlan, Outcome, Step, Warning};
 use super::store::{CONCURRENCY, Checkpoints, Store, timestamp};
-use super::{Result, checks, inventory, reading};
+use super::{Result, checks, consumers, inventory, reading};
 use crate::runtime::control_store;
 use crate::runtime::group_mark::{Mark, Phase};
 use crate::schedule::relocation::{Merge, PendingPauses};
@@ -169,6 +169,7 @@ pub(super) async fn run(import: &Import<'_>) -> Result<()> {
 
     let (definitions, _highest_epoch) = reading::assignments(store).await?;
     replacement.write_checkpoints(&definitions).await?;
+    consumers::mark_topics(store, import.file).await?;
     replacement.write_documents(definitions).await?;
     // Older versions ignore the mark, and the store may have failed over in the meantime.
     checks::ensure_stopped(store).await?;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use coordinator_core::__private::{ControlRecord, KeyspaceKind};
 use coordinator_core::{
     AssignmentError, AssignmentStore, CheckpointError, CheckpointKeyspaces, CheckpointStore,
-    Clock as _, Controls, ErrorKind, FencingToken, Group, Keyspace, LockBackend, LockError,
-    MembershipStore, ShardId, StoreStatus, StoreTime, StoredCheckpoint, StoredDocument,
+    Clock as _, ClusterBus, Controls, ErrorKind, FencingToken, Group, Keyspace, LockBackend,
+    LockError, MembershipStore, ShardId, StoreStatus, StoreTime, StoredCheckpoint, StoredDocument,
     with_causes,
 };
 use futures_util::future::{BoxFuture, try_join_all};
@@ -40,6 +40,7 @@ pub(super) struct Store<'a> {
     pub(super) members: &'a dyn MembershipStore,
     pub(super) assignments: &'a dyn AssignmentStore,
     pub(super) checkpoints: &'a dyn CheckpointStore,
+    pub(super) bus: Option<&'a dyn ClusterBus>,
     context: &'a Context,
     observer: &'a Observer,
 }
@@ -60,6 +61,7 @@ impl<'a> Store<'a> {
             members: backend.members.as_deref().ok_or_else(|| missing("members"))?,
             assignments: backend.assignments.as_deref().ok_or_else(|| missing("assignments"))?,
             checkpoints: backend.checkpoints.as_deref().ok_or_else(|| missing("checkpoints"))?,
+            bus: backend.bus.as_deref(),
             context,
             observer,
         })

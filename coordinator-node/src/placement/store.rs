@@ -9,9 +9,9 @@ use coordinator_core::__private::{
     ControlRecord, RESIZE_UNFINISHED, check_item, excerpt, resizing_from,
 };
 use coordinator_core::{
-    AssignmentError, AssignmentStore, Backoff, CheckpointStore, Document, Epoch, ErrorKind, Group,
-    Holder, Key, Keyspace, LockError, Member, MembershipError, MembershipStore, Snapshot,
-    StoredDocument, Swap, Swapped, Work,
+    AssignmentError, AssignmentStore, Backoff, CheckpointStore, ClusterBus, Document, Epoch,
+    ErrorKind, Group, Holder, Key, Keyspace, LockError, Member, MembershipError, MembershipStore,
+    Snapshot, StoredDocument, Swap, Swapped, Work,
 };
 use tracing::warn;
 
@@ -48,6 +48,10 @@ impl Store {
 
     pub(super) fn checkpoints(&self) -> Result<&dyn CheckpointStore> {
         part(self.context.backend.checkpoints.as_deref(), "checkpoints")
+    }
+
+    pub(super) fn bus(&self) -> Option<&dyn ClusterBus> {
+        self.context.backend.bus.as_deref()
     }
 
     pub(super) fn members(&self) -> Result<&dyn MembershipStore> {

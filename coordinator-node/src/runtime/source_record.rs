@@ -95,6 +95,17 @@ impl fmt::Display for Division {
     }
 }
 
+/// Returns the keyspace and its topic, if a checkpoint in `location` is the record of a topic consumer.
+#[cfg(feature = "export")]
+pub(crate) fn topic_consumer(location: &str, text: &str) -> Option<(Keyspace, String)> {
+    location.strip_prefix("coordinator:source:")?;
+    let keyspace = Keyspace::from(fields::split(&text.replace("%00", "\0")).next()?);
+    match Source::decode(text, &keyspace)? {
+        Source::Topic(topic) => Some((keyspace, topic)),
+        Source::Table(_) => None,
+    }
+}
+
 /// One keyspace's record.
 pub(crate) struct SourceRecord<'a> {
     pages: Pages<'a>,

@@ -1,6 +1,7 @@
 //! Consumes a durable topic, and keeps the cursor in the shard's checkpoint (U26).
 
 mod loss;
+mod mark;
 mod position;
 mod source;
 
@@ -24,6 +25,7 @@ use super::poison::option;
 use super::source_check;
 use crate::bus::{Incoming, ShardedTopic};
 use crate::errors::SaveError;
+use crate::runtime::portable::sleep;
 use crate::telemetry;
 use position::{Format, Position};
 use source::{Item, Reader, Source};
@@ -59,8 +61,10 @@ use source::{Item, Reader, Source};
 ///
 /// A graceful handoff neither skips nor repeats a stored message. After a crash or a lost lease, the
 /// next owner repeats the message that was being handled. That costs one write for each message, which
-/// [`save_every`](Self::save_every) avoids. A message from a publisher whose bus isn't durable has no
-/// cursor, so it is delivered at most once and leaves the position unchanged.
+/// [`save_every`](Self::save_every) avoids.
+///
+/// On the built-in buses, a consumer marks its topic in the store. Every publisher then stores that
+/// topic's messages, even if its own bus isn't durable.
 #[must_use = "does nothing unless you call `next`"]
 pub struct TopicConsumer<'a, T> {
     shard: &'a OwnedShard,
@@ -73,6 +77,8 @@ pub struct TopicConsumer<'a, T> {
 impl OwnedShard {
     /// Starts consuming a durable topic after this shard's checkpoint, or from the oldest stored
     /// message if there is none. See [`TopicConsumer`] for an example. Cancel safe.
+    ///
+    /// A keyspace's first call takes about a second, after which every publisher stores its messages.
     ///
     /// The consumer owns the checkpoint, so don't save anything else in it. To divide a topic among
     /// several shards, use [`consume_sharded`](Self::consume_sharded) instead.
@@ -131,13 +137,18 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
     ) -> Result<Self, ConsumeError> {
         let consumed = check(shard, &source)?;
         let served = &shard.lease.served;
-        let position = Position::load(shard, consumed, format).await?;
+        let mut position = Position::load(shard, consumed, format).await?;
         // Loading has fenced off the previous owner, so it can't save a position after this check.
         let check = source_check::spawn_for_topic(shard.lease.clone(), &source.topic());
         if let Some(problem) = outcome(&shard.lease, check.await)? {
             return Err(ConsumeError::OtherSource { keyspace: served.keyspace.clone(), problem });
         }
-        let start = position.start(&served.keyspace);
+        let mut start = position.start(&served.keyspace);
+        let mark = mark::set(&shard.lease, &source.topic(), start == Start::Oldest).await?;
+        if let Some(cursor) = mark.as_ref().and_then(|mark| mark.start.as_ref()) {
+            position.begin_at(shard, cursor).await?;
+            start = Start::After(cursor.clone());
+        }
         let subscribe = |start| source.subscribe(shard, start);
         let reader = match (subscribe(start.clone()).await, start) {
             (Err(BusError::Rejected { source, .. }), Start::After(cursor)) => {
@@ -148,6 +159,12 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
             }
             (subscribed, _) => subscribed?,
         };
+        // Wait after subscribing, to receive the messages that aren't stored in the meantime.
+        if let Some(delay) = mark.map(|mark| mark.applies_at.since(served.context.now()))
+            && !delay.is_zero()
+        {
+            shard.until_drain(sleep(delay)).await.unwrap_or_default();
+        }
         let first_gap = position.was_lost().then(|| {
             let mut gap = Gap::new(GapCause::LogReset);
             gap.topic = Some(source.topic());
@@ -219,6 +236,13 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
                 Some(Item::Incoming(incoming)) => break incoming,
                 Some(Item::Progress(cursor)) => self.position.advance(cursor),
                 None => {
+                    // Otherwise, other shards' last messages would count as unread (U37).
+                    if let Some(cursor) = self.reader.progress()
+                        && self.first_gap.is_none()
+                    {
+                        self.position.advance(cursor);
+                        self.position.finish(self.shard).await?;
+                    }
                     self.position.flush(self.shard).await?;
                     self.shard.state().lease()?;
                     return Ok(None);
@@ -238,6 +262,11 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
             Incoming::Gap(gap) => {
                 warn!(%keyspace, %shard, cause = %gap.cause, missing = gap.missing,
                     "topic consumer may have missed messages");
+                if gap.cause == GapCause::LogReset
+                    && let Some(consumed) = self.shard.lease.consumed_topic()
+                {
+                    mark::restore(&self.shard.lease, consumed.topic.clone());
+                }
                 None
             }
         };
@@ -367,7 +396,7 @@ fn why_not_durable(topic: &Topic) -> &'static str {
     if topic.is_channel() {
         "a channel's messages aren't stored; use a topic instead"
     } else {
-        "the bus isn't durable; add `spill=always` to every process's Postgres URL, or \
+        "the bus isn't durable; add `spill=always` to this process's Postgres URL, or \
          `durable=true` to a Redis or `memory:` URL (the other stores have no durable messages)"
     }
 }

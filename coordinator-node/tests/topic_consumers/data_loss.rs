@@ -122,7 +122,7 @@ async fn a_loss_before_the_node_serves_the_keyspace_gives_no_gap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loss_that_the_membership_has_not_noticed_is_reported_until_a_position_is_saved() {
+async fn a_loss_that_the_membership_has_not_noticed_is_reported_until_its_gap_is_handled() {
     let store = MemoryStore::new();
     let Backend { bus, checkpoints, .. } = store.connect_durable("a");
     let backend = Backend { bus, checkpoints, ..MemoryStore::new().connect("a") };
@@ -132,9 +132,12 @@ async fn a_loss_that_the_membership_has_not_noticed_is_reported_until_a_position
     assert_eq!(remaining(&shard).await, ["1"]);
     store.forget_everything();
     pass(120.0).await;
+    let mut consumer = shard.consume(&ORDERS).await.unwrap();
+    assert_eq!(next(&mut consumer).await.unwrap(), "gap: log-reset");
+    drop(consumer);
     assert_eq!(remaining(&shard).await, ["gap: log-reset"]);
     publish(&a, &["2"]).await;
-    assert_eq!(remaining(&shard).await, ["gap: log-reset", "2"]);
+    assert_eq!(remaining(&shard).await, ["2"]);
     assert!(remaining(&shard).await.is_empty());
 }
 

@@ -96,6 +96,7 @@ async fn a_failed_message_that_cannot_come_again_stops_counting() {
     let a = durable(&store, "a").await;
     let (_shards, shard) = own(&a, 1).await;
     let mut orders = shard.consume(&ORDERS).await.unwrap();
+    super::forget_mark(&store).await;
     publish(&node(&store, "script").await, &["not stored"]).await;
     next(&mut orders).await.unwrap();
     drop(orders);

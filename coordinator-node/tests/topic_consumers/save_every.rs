@@ -26,6 +26,11 @@ async fn stored(store: &MemoryStore) -> Option<String> {
     stored?.position.map(|position| position.as_str().to_owned())
 }
 
+/// The start position precedes message number 1 (U37).
+fn is_start(position: Option<String>) -> bool {
+    position.is_some_and(|position| position.ends_with("-0"))
+}
+
 async fn next_cursor(consumer: &mut TopicConsumer<'_, String>) -> Option<String> {
     let Some(Incoming::Message(message)) = consumer.next().await.unwrap() else { panic!() };
     message.cursor.map(|cursor| cursor.to_string())
@@ -45,7 +50,7 @@ async fn a_backlog_is_saved_once_per_interval() {
         positions.extend(stored(&store).await);
     }
     positions.dedup();
-    assert_eq!(positions.len(), 3, "{positions:?}");
+    assert_eq!(positions.len(), 1 + 3, "the start position and three saves: {positions:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -58,7 +63,7 @@ async fn the_end_of_the_interval_saves_while_the_handler_is_busy_or_the_loop_wai
     let first = next_cursor(&mut consumer).await;
     let second = next_cursor(&mut consumer).await;
     pass(9.0).await;
-    assert_eq!(stored(&store).await, None);
+    assert!(is_start(stored(&store).await));
     pass(100.0).await;
     assert_eq!(stored(&store).await, first);
     timeout(Duration::from_secs(11), consumer.next()).await.unwrap_err();
@@ -108,7 +113,7 @@ async fn a_graceful_handoff_repeats_no_handled_message() {
             Ok(())
         }));
         pass(60.0).await;
-        assert_eq!(stored(&store).await, None);
+        assert!(is_start(stored(&store).await));
         a.shutdown().await.unwrap();
         assert_eq!(remaining_for_successor(&store).await, expected);
     }

@@ -43,6 +43,13 @@ async fn with_position(store: &MemoryStore) -> Node {
     admin
 }
 
+/// Clears the position of shard 0, but keeps the record.
+async fn clear_first_shard(admin: &Node) {
+    let placement = admin.placement();
+    let position = placement.checkpoint("shipping", 0).await.unwrap().unwrap().position;
+    placement.reset_checkpoint_if_at("shipping", 0, position, None).await.unwrap();
+}
+
 fn is_record(keyspace: &Keyspace) -> bool {
     keyspace.as_str().starts_with("coordinator:source:")
 }
@@ -67,7 +74,10 @@ async fn another_topic_is_refused_until_the_keyspace_is_reset() {
 async fn a_keyspace_without_a_position_adopts_another_topic() {
     let store = MemoryStore::new();
     assert_eq!(deploy(&store, &ORDERS).await.unwrap(), None);
+    // Its start position belongs to that topic too (U37).
+    deploy(&store, &REFUNDS).await.unwrap_err();
     let admin = durable(&store, "admin").await;
+    clear_first_shard(&admin).await;
     admin.bus().publish(&REFUNDS, &"r1".to_owned()).await.unwrap();
     assert_eq!(deploy(&store, &REFUNDS).await.unwrap().unwrap(), "r1");
     deploy(&store, &ORDERS).await.unwrap_err();
@@ -94,6 +104,7 @@ async fn a_position_in_the_new_topic_is_not_mistaken_for_an_old_one() {
     let (shards, shard) = own(&old, 2).await;
     drop(shard.consume_sharded(&sharded(&old, ORDERS)).await.unwrap());
     drop((shard, shards));
+    clear_first_shard(&old).await;
     old.shutdown().await.unwrap();
 
     let lists = AtomicU32::new(0);
@@ -205,7 +216,7 @@ async fn a_move_takes_the_record_along() {
     let operator = async |store: &MemoryStore| {
         Node::builder("test").backend(store.connect_durable("mover")).operator().await.unwrap()
     };
-    operator(&old).await.state().move_to(&operator(&new).await, "there").await.unwrap();
+    operator(&old).await.state().force(true).move_to(&operator(&new).await, "there").await.unwrap();
     let error = deploy(&new, &REFUNDS).await.unwrap_err();
     assert!(matches!(error, ConsumeError::OtherSource { .. }), "{error}");
     deploy(&new, &ORDERS).await.unwrap();

@@ -10,7 +10,7 @@ declare
     origin constant bytea := convert_to('sql:' || session_user, 'UTF8');
     -- Whether any process uses the durable bus. All processes receive stored messages (U20), except
     -- version 1 clients with a best-effort bus.
-    is_stored constant boolean := exists (select from {schema}.log_kept);
+    is_stored boolean := exists (select from {schema}.log_kept);
     stream record;
     -- Unused, but an assignment is cheaper than `perform`, which runs a query.
     writer bigint;
@@ -24,6 +24,11 @@ begin
         raise exception 'message is % bytes; the limit is 268435456', octet_length(message)
             using errcode = 'program_limit_exceeded',
                 hint = 'Store it in your own table and publish its ID.';
+    end if;
+    -- A consumer with `cleanup=false` leaves `log_kept` empty (U36).
+    if not is_stored then
+        is_stored := exists (select from {schema}.log_mark as mark
+            where mark.group_name = convert_to(the_group, 'UTF8') and mark.topic = wire);
     end if;
     select * into stream from {schema}.session_stream(wire, is_stored);
     if is_stored then

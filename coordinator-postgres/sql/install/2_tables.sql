@@ -404,4 +404,14 @@ if installed < 8 then
         terminations text
     );
     create index on {schema}.process_sessions using gin (pids) with (fastupdate = off);
+
+    -- The topic that each keyspace consumes, to which every publisher stores its messages (U36). The
+    -- names are bytes, as in `log`.
+    create table {schema}.log_mark (
+        group_name bytea not null,
+        keyspace bytea not null,
+        topic bytea not null,
+        since timestamptz not null default clock_timestamp(),
+        primary key (group_name, keyspace)
+    );
 end if;

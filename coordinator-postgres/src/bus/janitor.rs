@@ -25,10 +25,9 @@ const SPILLED_INTERVAL: Duration = Duration::from_secs(15);
 const BATCH_SIZE: i64 = 1_000;
 
 const CLEAN_LOG: &str = "select {schema}.log_keep($1, $2, $3)";
-/// Used when no retention is configured, because the default must never shorten the recorded
-/// retention.
+/// Used when no retention is configured, because the recorded one then applies.
 const CLEAN_LOG_BY_DEFAULT: &str = "select {schema}.log_keep($1, \
-    greatest($2, (select retention from {schema}.log_kept)), $3)";
+    coalesce((select retention from {schema}.log_kept), $2), $3)";
 const CLEAN_ABANDONED_LOG: &str = "select {schema}.log_clean_left($1)";
 const CLEAN_SPILLED: &str = "select {schema}.spill_clean($1)";
 

@@ -1,5 +1,6 @@
 //! The read side of the durable log (U9 to U16).
 
+mod backlog;
 mod batch;
 mod cursor;
 mod feed;
@@ -25,6 +26,7 @@ use crate::error::ConnectError;
 use crate::notifier::NotificationKind;
 use crate::pool::Pool;
 use crate::store_error::{StoreError, milliseconds, unsigned};
+pub(super) use backlog::has_unread;
 use batch::{Floors, parse_xid};
 use cursor::LogIdentity;
 pub(super) use cursor::stored_at;
@@ -189,9 +191,9 @@ pub(super) async fn record_use(connections: &Connections) -> Result<(), ConnectE
             ConnectError::Failed { doing: "record the message retention", source: error.into() }
         })?;
     let recorded = rows.first().and_then(|row| row.get::<_, Option<i64>>(0));
-    // A longer recorded retention overrides the default, so it isn't a conflict.
+    // The recorded retention overrides the default, so that isn't a conflict.
     if let Some(theirs) = recorded
-        && (is_explicit || theirs < retention)
+        && is_explicit
     {
         tracing::warn!(
             ours = ?connections.config.retention,

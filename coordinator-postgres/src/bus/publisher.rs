@@ -153,6 +153,23 @@ impl Publisher {
         Ok(row.get(0))
     }
 
+    /// Runs a query that has one `bytea` parameter. As with a batch, the session is closed if the caller
+    /// gives up on it, so that a retry doesn't wait for the same hung session.
+    pub(super) async fn read(&self, query: String, key: Vec<u8>) -> Result<Vec<Row>, StoreError> {
+        let connection = self.connection().await?;
+        let (sender, response) = oneshot::channel();
+        let in_flight = InFlight {
+            connection: connection.clone(),
+            started: Instant::now(),
+            round_trip: Some(Box::pin(async move {
+                let rows = async { connection.session.query(&query, &[&key.as_slice()]).await };
+                drop(sender.send(connection.unless_silent(rows).await));
+            })),
+        };
+        in_flight.complete().await;
+        response.await.map_err(StoreError::unavailable)?
+    }
+
     /// Queues `content` and waits until it is sent. Dropping the future discards unsent content,
     /// which would be stale by the next flush (E16).
     pub(super) async fn submit(self: &Arc<Self>, content: JobContent) -> Result<(), StoreError> {
@@ -425,8 +442,8 @@ impl Connection {
         self.session.close();
     }
 
-    /// Sends a batch, closing the session on timeout. A process sends either packets or rows, so
-    /// this takes one round trip.
+    /// Sends a batch, closing the session on timeout. A job has either packets or rows, so this
+    /// usually takes one round trip.
     async fn send(&self, batch: &PublishBatch) -> Result<(), StoreError> {
         let bytes: usize = batch.rows.iter().map(|row| row.payload.len()).sum();
         let upload_seconds = u64::try_from(bytes / MIN_BYTES_PER_SECOND).unwrap_or(u64::MAX);

@@ -5,8 +5,8 @@
 --   birth    when the log was created
 --   last     the number of the last message
 --   tidy     when the log is next trimmed
---   kept     the retention used for the last trim, in milliseconds
---   entries  the entry limit used for the last append; older releases ignore it
+--   kept     the recorded retention, in milliseconds
+--   entries  the recorded entry limit; older releases ignore it
 local numbers = require('numbers')
 local now = require('clock').now
 
@@ -34,11 +34,22 @@ local function keep_metadata(meta_key, lifetime)
 end
 
 -- Returns the log's identity and the number of its last message, and renews the metadata for at
--- least the reader's `lifetime` (U30).
-local function open(meta_key, lifetime)
-  local birth, stored_retention, last_number =
-    unpack(redis.call('HMGET', meta_key, 'birth', 'kept', 'last'))
+-- least the reader's `lifetime` (U30). Also records the reader's `retention` and `max_entries`,
+-- unless they are '', because the topic's publishers may set none (U14).
+local function open(stream_key, meta_key, lifetime, retention, max_entries)
+  local birth, stored_retention, stored_max_entries, last_number =
+    unpack(redis.call('HMGET', meta_key, 'birth', 'kept', 'entries', 'last'))
   local log_identity = identity(meta_key, birth)
+  if max_entries ~= '' and max_entries ~= stored_max_entries then
+    redis.pcall('HSET', meta_key, 'entries', max_entries)
+  end
+  if retention ~= '' and retention ~= stored_retention then
+    redis.pcall('HSET', meta_key, 'kept', retention)
+    if tonumber(retention) > tonumber(stored_retention or 0) then
+      redis.pcall('PEXPIRE', stream_key, numbers.format(retention * 2))
+    end
+    stored_retention = retention
+  end
   -- The metadata must outlive the messages, so don't set an expiry on it if they were stored without
   -- a retention limit.
   if stored_retention or not last_number then

@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator_backend_kit::StoreError;
-use coordinator_core::Topic;
 use coordinator_core::relay::Packer;
+use coordinator_core::{Cursor, Topic};
 use tokio::sync::Semaphore;
 
 use super::database::DatabaseHeader;
+use crate::config::{DEFAULT_LOG_ENTRIES, DEFAULT_RETENTION};
 use crate::connections::Connections;
 use crate::names::Tag;
 use crate::reply::{Value, or_empty, part};
@@ -50,8 +51,9 @@ static READ: Script = script!(Unchecked, "log_read");
 pub(super) struct Log {
     connections: Arc<Connections>,
     database: DatabaseHeader,
-    retention: Duration,
-    max_entries: u64,
+    /// The limits that this process sets. Without them, the recorded ones apply (U14).
+    retention: Option<Duration>,
+    max_entries: Option<u64>,
     rotation: Rotation,
     /// Limits the reads in flight.
     reads: Semaphore,
@@ -83,9 +85,13 @@ pub(super) struct Page {
 impl Log {
     pub(super) fn new(connections: Arc<Connections>) -> Self {
         let database = DatabaseHeader::new(connections.database);
+        let config = &connections.config;
+        let has_limits = config.durable && config.cleanup;
+        let retention = config.explicit_retention().filter(|_| has_limits);
+        let max_entries = config.explicit_log_entries().filter(|_| has_limits);
         Self {
-            retention: connections.config.retention.min(MAX_RETENTION),
-            max_entries: connections.config.log_entries.min(MAX_ENTRIES),
+            retention: retention.map(|retention| retention.min(MAX_RETENTION)),
+            max_entries: max_entries.map(|entries| entries.min(MAX_ENTRIES)),
             rotation: Rotation::new(connections.runtime.clone()),
             // In a cluster, one unresponsive node would hold every permit and block the others.
             reads: Semaphore::new(if connections.client.is_cluster() {
@@ -107,12 +113,15 @@ impl Log {
         packets: Vec<Packer>,
     ) -> Result<(), StoreError> {
         let mode = *self.connections.pubsub_mode.borrow();
-        let max_entries = self.connections.config.cleanup.then_some(self.max_entries);
+        let cleanup = self.connections.config.cleanup;
+        let [retention, max_entries] = self.limits();
         let mut args = vec![
             mode.publish_command().into(),
             self.channel(topic),
-            or_empty(max_entries).into(),
-            self.retention.as_millis().to_string().into(),
+            retention,
+            max_entries,
+            or_empty(cleanup.then_some(DEFAULT_RETENTION.as_millis())).into(),
+            or_empty(cleanup.then_some(DEFAULT_LOG_ENTRIES)).into(),
             MAX_NOTICE_BYTES.to_string().into(),
         ];
         for packer in packets {
@@ -133,12 +142,13 @@ impl Log {
             return;
         };
         if let Ok(theirs) = retention.number()
-            && self.retention.as_millis() != theirs.into()
+            && let Some(ours) = self.retention
+            && ours.as_millis() != theirs.into()
         {
             let theirs = Duration::from_millis(theirs);
             self.retention_warning.call_once(|| {
                 tracing::warn!(
-                    ours = ?self.retention,
+                    ?ours,
                     ?theirs,
                     "processes disagree on how long to keep durable messages; the shorter \
                      `retention` applies to all of them"
@@ -146,11 +156,12 @@ impl Log {
             });
         }
         if let Ok(theirs) = max_entries.number()
-            && self.max_entries != theirs
+            && let Some(ours) = self.max_entries
+            && ours != theirs
         {
             self.max_entries_warning.call_once(|| {
                 tracing::warn!(
-                    ours = self.max_entries,
+                    ours,
                     theirs,
                     "processes disagree on how many durable log entries to keep; the lower \
                      `log_entries` applies to all of them"
@@ -161,7 +172,7 @@ impl Log {
 
     /// Returns the position before the oldest retained message.
     pub(super) async fn start(&self, topic: &Topic) -> Result<LogPosition, StoreError> {
-        let reply = self.run(&START, topic, vec![self.metadata_lifetime()], 0).await?;
+        let reply = self.run(&START, topic, self.reader_args(), 0).await?;
         let parts = reply.list()?;
         Ok(LogPosition {
             identity: Some(part(parts, 0)?.text()?.into()),
@@ -172,7 +183,7 @@ impl Log {
 
     /// Returns the position after the last message.
     pub(super) async fn end(&self, topic: &Topic) -> Result<LogPosition, StoreError> {
-        let reply = self.run(&END, topic, vec![self.metadata_lifetime()], 0).await?;
+        let reply = self.run(&END, topic, self.reader_args(), 0).await?;
         let parts = reply.list()?;
         Ok(LogPosition {
             identity: Some(part(parts, 0)?.text()?.into()),
@@ -181,11 +192,32 @@ impl Log {
         })
     }
 
+    /// Returns [`Self::start`] as a cursor (U37).
+    pub(super) async fn start_cursor(&self, topic: &Topic) -> Result<Cursor, StoreError> {
+        Ok(position::write_cursor(&[&self.start(topic).await?]))
+    }
+
+    /// Returns whether a message is stored after `cursor`, or at all if there is none (U37).
+    pub(super) async fn has_unread(
+        &self,
+        topic: &Topic,
+        cursor: Option<&Cursor>,
+    ) -> Result<bool, StoreError> {
+        let Ok(positions) = cursor.map(|cursor| position::read_cursor(cursor, 1)).transpose()
+        else {
+            return Ok(false);
+        };
+        let position = positions.into_iter().flatten().next().unwrap_or_default();
+        // Entry IDs follow the clock, so they can be compared even if the log was replaced (U15).
+        let end = self.end(topic).await?;
+        Ok(end.id != EntryId::default() && (end.id, end.number) > (position.id, position.number))
+    }
+
     /// Reads a page of entries, starting at `from` (inclusive).
     pub(super) async fn read(&self, topic: &Topic, from: EntryId) -> Result<Page, StoreError> {
         let _permit = self.reads.acquire().await.map_err(StoreError::unavailable)?;
-        let args =
-            vec![from.to_string().into(), PAGE_BYTES.to_string().into(), self.metadata_lifetime()];
+        let mut args = vec![from.to_string().into(), PAGE_BYTES.to_string().into()];
+        args.extend(self.reader_args());
         let reply = self.run(&READ, topic, args, PAGE_BYTES).await?;
         let parts = reply.list()?;
         let entries = part(parts, 3)?.list()?;
@@ -197,11 +229,20 @@ impl Log {
         })
     }
 
-    /// Returns how many milliseconds a topic's metadata should outlast a read. It must survive until
-    /// the next poll, however short the retention is (U30).
-    fn metadata_lifetime(&self) -> Bytes {
-        let lifetime = (self.retention * 4).max(self.rotation.lap() * 2);
-        lifetime.as_millis().to_string().into()
+    /// Returns the arguments of every read: how many milliseconds the topic's metadata should outlast
+    /// it, and our limits. The metadata must survive until the next poll, however short the retention
+    /// is (U30).
+    fn reader_args(&self) -> Vec<Bytes> {
+        let retention = self.connections.config.retention.min(MAX_RETENTION);
+        let lifetime = (retention * 4).max(self.rotation.lap() * 2);
+        let [retention, max_entries] = self.limits();
+        vec![lifetime.as_millis().to_string().into(), retention, max_entries]
+    }
+
+    /// Returns our retention in milliseconds and our entry limit, each empty if we set none.
+    fn limits(&self) -> [Bytes; 2] {
+        let retention = self.retention.map(|retention| retention.as_millis());
+        [or_empty(retention).into(), or_empty(self.max_entries).into()]
     }
 
     /// Returns the channel on which a topic's new entries are announced.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coordinator_backend_kit::__private::MarkCache;
 use coordinator_backend_kit::{StoreError, check_batch};
 use coordinator_core::relay::Packer;
 use coordinator_core::{BusError, Frame, FrameKind, Topic};
@@ -14,7 +15,7 @@ use tokio::sync::Semaphore;
 
 use super::database::DatabaseHeader;
 use super::log::Log;
-use super::{MAX_INLINE_BYTES, MAX_PAYLOAD_BYTES, large_payloads};
+use super::{MAX_INLINE_BYTES, MAX_PAYLOAD_BYTES, consumer_log, large_payloads};
 use crate::connections::Connections;
 use crate::store_error::closed;
 
@@ -30,17 +31,18 @@ type PacketsByTopic = BTreeMap<Topic, Vec<Packer>>;
 pub(super) struct Publisher {
     connections: Arc<Connections>,
     database: DatabaseHeader,
-    /// `Some` in durable mode.
-    log: Option<Arc<Log>>,
+    log: Arc<Log>,
+    marks: MarkCache,
     capacity: Semaphore,
 }
 
 impl Publisher {
-    pub(super) fn new(connections: Arc<Connections>, log: Option<Arc<Log>>) -> Self {
+    pub(super) fn new(connections: Arc<Connections>, log: Arc<Log>) -> Self {
         Self {
             database: DatabaseHeader::new(connections.database),
             connections,
             log,
+            marks: MarkCache::default(),
             capacity: Semaphore::new(MAX_WAITING_BYTES),
         }
     }
@@ -58,22 +60,41 @@ impl Publisher {
         let bytes = u32::try_from(bytes.min(MAX_WAITING_BYTES)).unwrap_or(u32::MAX);
         let _reserved = self.capacity.acquire_many(bytes).await.map_err(|_| failed(closed()))?;
 
-        let by_topic = self.pack(batch).await?;
-        match &self.log {
-            None => self.send(by_topic).await.map_err(failed),
-            Some(log) => store(log, by_topic).await.map_err(failed),
+        if self.connections.config.durable {
+            return self.store(batch).await.map_err(failed);
         }
+        let read = |group| consumer_log::marked_topics(&self.connections, group);
+        let routed = self.marks.route(batch, read).await.map_err(failed)?;
+        // Store last, because a retry of the batch is deduplicated unless a consumer has restarted.
+        if !routed.best_effort.is_empty() {
+            self.send(self.pack(&routed.best_effort).await?).await.map_err(failed)?;
+        }
+        if !routed.stored.is_empty() {
+            self.store(&routed.stored).await.map_err(failed)?;
+        }
+        Ok(())
     }
 
-    /// Packs the frames. A large payload is stored before its reference is sent (U7).
+    /// Appends to all topics concurrently. Each needs its own call because topics may be on different
+    /// cluster nodes.
+    async fn store(&self, batch: &[Frame]) -> Result<(), StoreError> {
+        let mut by_topic = PacketsByTopic::new();
+        for frame in batch {
+            packer_for(&mut by_topic, frame).whole(frame);
+        }
+        let calls = by_topic
+            .into_iter()
+            .map(async |(topic, packets)| self.log.append(&topic, packets).await);
+        join_all(calls).await.into_iter().collect()
+    }
+
+    /// Packs best-effort frames. A large payload is stored before its reference is sent (U7).
     async fn pack(&self, batch: &[Frame]) -> Result<PacketsByTopic, BusError> {
         let mut by_topic = PacketsByTopic::new();
         for frame in batch {
-            let packets =
-                by_topic.entry(frame.topic.clone()).or_insert_with(|| Vec::with_capacity(1));
-            let packer = packer_for(packets, frame.payload.len());
+            let packer = packer_for(&mut by_topic, frame);
             let is_large = frame.payload.len() > MAX_INLINE_BYTES;
-            if is_large && frame.kind == FrameKind::Message && self.log.is_none() {
+            if is_large && frame.kind == FrameKind::Message {
                 let reference = large_payloads::store(&self.connections, &frame.payload)
                     .await
                     .map_err(|error| error.into_bus_error("publish to", &frame.topic))?;
@@ -100,16 +121,10 @@ impl Publisher {
     }
 }
 
-/// Appends to all topics concurrently. Each needs its own call because topics may be on different
-/// cluster nodes.
-async fn store(log: &Log, by_topic: PacketsByTopic) -> Result<(), StoreError> {
-    let calls =
-        by_topic.into_iter().map(async |(topic, packets)| log.append(&topic, packets).await);
-    join_all(calls).await.into_iter().collect()
-}
-
-/// Returns the last packet, or starts a new one if the payload doesn't fit.
-fn packer_for(packets: &mut Vec<Packer>, payload_bytes: usize) -> &mut Packer {
+/// Returns the last packet of the frame's topic, or starts a new one if the payload doesn't fit.
+fn packer_for<'a>(by_topic: &'a mut PacketsByTopic, frame: &Frame) -> &'a mut Packer {
+    let packets = by_topic.entry(frame.topic.clone()).or_insert_with(|| Vec::with_capacity(1));
+    let payload_bytes = frame.payload.len();
     let is_full =
         |last: &Packer| last.frames() > 0 && last.bytes() + payload_bytes > MAX_PACKET_BYTES;
     if packets.last().is_none_or(is_full) {

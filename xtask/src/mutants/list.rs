@@ -288,6 +288,14 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("U32", "the simulation runs without a message log; the node's consumer tests cover the rule"),
     ("U33", "the simulation runs without a message log; the node's consumer tests cover the rule"),
     (
+        "U36",
+        "the simulation runs without a message log; each store's consumer tests cover the rule",
+    ),
+    (
+        "U37",
+        "the simulation runs without a message log; each store's consumer tests cover the rule",
+    ),
+    (
         "F3",
         "the memory backend has no transactions; a test of blocking by fenced transactions \
          covers the rule",

@@ -192,6 +192,24 @@ impl Fanout {
         }
     }
 
+    /// Returns the lane's position if the reader has nothing left to read, and hasn't been given it.
+    pub(super) fn progress(&self, id: ReaderId) -> Option<Cursor> {
+        let reader = self.readers.get(&id)?;
+        let Place::In(lane) = &reader.place else {
+            return None;
+        };
+        let lane = self.lanes.get(lane)?;
+        let has_more = reader.pending_gap.is_some()
+            || !reader.carried_events.is_empty()
+            || lane.buffer.next_for(id.shard, *lane.readers.get(&id)?).is_some();
+        match &lane.buffer.tip {
+            tip @ Position(Start::After(cursor)) if !has_more && *tip != reader.reported => {
+                Some(cursor.clone())
+            }
+            Position(_) => None,
+        }
+    }
+
     /// Finds a lane that has what follows `position`, or will read it next.
     fn find(&self, position: &Position, except: Option<LaneId>) -> Option<(LaneId, u64)> {
         let is_lossy = position.0 == Start::Now;

@@ -10,6 +10,7 @@ use tracing::warn;
 
 use super::loss::{self, Loaded};
 use crate::errors::SaveError;
+use crate::runtime::topic_log::cursor_in;
 use crate::shards::guard::OwnedShard;
 use crate::shards::keyspace::{ConsumedTopic, LossMark, ShardLease};
 use crate::shards::poison::{FailedEvent, REPEATED};
@@ -43,6 +44,8 @@ pub(super) struct Position {
     stored: Option<String>,
     /// Set if the store may have lost the checkpoint, until a new one is saved.
     loss: Option<LossMark>,
+    /// The start position, which is saved once the gap for that loss has been handled (U37).
+    unsaved_start: Option<Cursor>,
     current: Current,
 }
 
@@ -76,6 +79,7 @@ impl Position {
             interval: Duration::ZERO,
             stored,
             loss,
+            unsaved_start: None,
             current: Current::Done,
         })
     }
@@ -86,19 +90,34 @@ impl Position {
 
     /// Interprets the checkpoint in either [`Format`].
     pub(super) fn start(&self, keyspace: &Keyspace) -> Start {
-        match self.stored.as_deref() {
-            None => Start::Oldest,
-            // A hand-written loop in Python or Node saves this for a message that has no cursor.
-            Some("null") => {
+        let Some(text) = &self.stored else {
+            return Start::Oldest;
+        };
+        cursor_in(text).map_or_else(
+            || {
                 warn!(%keyspace, "the checkpoint is null instead of a cursor, so the position is unknown; \
                     replaying every stored message, including those that were already handled");
                 Start::Oldest
-            }
-            Some(text) => {
-                let unquoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
-                Start::After(Cursor::new(unquoted.unwrap_or(text)))
-            }
+            },
+            Start::After,
+        )
+    }
+
+    /// Saves the position before the first message (U37). After a loss, that waits until its gap has been
+    /// handled, because the next owner wouldn't report it (U32).
+    pub(super) async fn begin_at(
+        &mut self,
+        shard: &OwnedShard,
+        start: &Cursor,
+    ) -> Result<(), SaveError> {
+        if self.was_lost() {
+            self.unsaved_start = Some(start.clone());
+            return Ok(());
         }
+        let text = self.format.write(start);
+        shard.save(&text).await?;
+        self.stored = Some(text);
+        Ok(())
     }
 
     /// Records that the consumer is waiting for an item.
@@ -124,7 +143,7 @@ impl Position {
     pub(super) async fn finish(&mut self, shard: &OwnedShard) -> Result<(), SaveError> {
         let cursor = match &self.current {
             Current::Done => return Ok(()),
-            Current::Handling(cursor) => cursor.clone(),
+            Current::Handling(cursor) => self.unsaved_start.take().or_else(|| cursor.clone()),
             Current::Saving(cursor) => Some(cursor.clone()),
         };
         if let Some(cursor) = &cursor {

@@ -47,6 +47,14 @@ impl<T: Payload> Source<'_, T> {
 }
 
 impl<T: Payload> Reader<T> {
+    /// Returns the latest cursor of other shards' messages, if this shard has none of its own before it.
+    pub(super) fn progress(&self) -> Option<Cursor> {
+        match self {
+            Self::Whole(_) => None,
+            Self::Sharded(subscription) => subscription.progress(),
+        }
+    }
+
     /// Returns `None` once the node has shut down. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<Item<T>> {
         Some(Item::Incoming(match self {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{AssignmentStore, Keyspace, Layout, Mismatch, ShardId, StoreId, StoreTime};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OnceCell};
 
 use super::ShardConfig;
 use super::checkpoint_reads::CheckpointReads;
@@ -20,6 +20,7 @@ use crate::bus::Bus;
 use crate::members::Membership;
 use crate::runtime::context::Context;
 use crate::runtime::source_record::Source;
+use crate::runtime::topic_log::TopicLog;
 use crate::runtime::watch;
 use crate::shards::failing::FailingWork;
 
@@ -59,6 +60,8 @@ pub(crate) struct ServedKeyspace {
     #[cfg(feature = "postgres")]
     pub(crate) table_readers: Arc<TableReaders>,
     pub(crate) topic_lag: Arc<TopicLag>,
+    /// The log behind the bus, once a consumer has looked for it. A custom bus has none.
+    pub(crate) topic_log: OnceCell<Option<TopicLog>>,
     pub(crate) losses: Mutex<Losses>,
     /// Set from the time a service starts validating until it is dropped.
     reserved: Mutex<bool>,
@@ -119,6 +122,7 @@ impl ServedKeyspace {
             #[cfg(feature = "postgres")]
             table_readers: TableReaders::new(&context, &keyspace),
             topic_lag: TopicLag::new(&context, &keyspace),
+            topic_log: OnceCell::new(),
             losses: Mutex::default(),
             context,
             membership,

@@ -7,6 +7,7 @@
     reason = "tests fail by panicking, and print their measurements"
 )]
 
+mod consumer_marks;
 mod postgres;
 mod redis;
 mod redis_topologies;

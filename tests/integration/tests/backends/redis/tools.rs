@@ -50,6 +50,38 @@ async fn a_tool_neither_trims_the_log_nor_lets_it_expire_early() {
     assert_eq!(recorded, ["259200000", "100000"]);
 }
 
+/// U14: a process that sets no limits uses those that a publisher or a subscriber has recorded.
+#[tokio::test]
+async fn a_script_uses_the_recorded_limits() {
+    for app_publishes in [true, false] {
+        let Some(space) = fresh_space() else { return };
+        let (log, meta) = (log_key(&space, "log"), log_key(&space, "log-meta"));
+        let fill = "local old = redis.call('TIME')[1] - 108000
+            for n = 1, 500 do redis.call('XADD', KEYS[1], old .. '000-' .. n, 'n', n, 'p', '') end";
+        ask(&space, &["EVAL", fill, "1", &log]);
+        let limits = "durable=true&retention=72h&log_entries=500000";
+        let app = backend(config(&space, limits)).await.bus.expect("a bus");
+        if app_publishes {
+            publish(&*app).await;
+        } else {
+            drop(app.subscribe(&[TOPIC], Start::Now).await.expect("a feed"));
+        }
+        let recorded = || ["kept", "entries"].map(|field| ask(&space, &["HGET", &meta, field]));
+        let publish_and_trim = async |parameters| {
+            ask(&space, &["HSET", &meta, "tidy", "0"]);
+            publish(&*backend(config(&space, parameters)).await.bus.expect("a bus")).await;
+            ask(&space, &["XLEN", &log]).parse::<u32>().expect("a number")
+        };
+        assert!(publish_and_trim("durable=true").await > 500);
+        assert_eq!(recorded(), ["259200000", "500000"]);
+        assert!(hours_left(&space, "log") > 72);
+
+        // Explicit limits apply even if they equal the defaults.
+        assert!(publish_and_trim("durable=true&retention=24h&log_entries=100000").await < 100);
+        assert_eq!(recorded(), ["86400000", "100000"]);
+    }
+}
+
 /// U14: a log created by a tool doesn't expire until the fleet sets a retention period.
 #[tokio::test]
 async fn messages_from_a_tool_persist_until_the_fleet_sets_a_retention() {

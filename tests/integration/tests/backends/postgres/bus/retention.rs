@@ -74,6 +74,21 @@ async fn only_an_explicit_retention_shortens_the_recorded_one() {
     assert_eq!(value(&kit, &client, RECORDED_HOURS).await, Some(24));
 }
 
+/// U14: a process that sets no retention also uses a recorded one that is shorter than the default.
+#[tokio::test]
+async fn the_default_does_not_replace_a_shorter_recorded_retention() {
+    let Some(server) = Postgres::start(&[]).await.unwrap() else {
+        return;
+    };
+    let (mut kit, client) = log_of_a_stopped_fleet(&server).await;
+    let shorten = kit.sql("update {schema}.log_kept set retention = 3600000");
+    client.batch_execute(&shorten).await.expect("statement failed");
+    configure(&mut kit, "");
+    let _without_setting = kit.bus().await;
+    assert_eq!(shrinks_below(&kit, &client, 1).await, 0);
+    assert_eq!(value(&kit, &client, RECORDED_HOURS).await, Some(1));
+}
+
 /// U14: with cleanup disabled, a process neither deletes messages nor records the default retention
 /// period.
 #[tokio::test]

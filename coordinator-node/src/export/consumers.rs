@@ -1,0 +1,102 @@
+//! The topic consumers in an export, whose messages and marks aren't part of it (U36, U37).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinator_core::{BusError, ClusterBus, Keyspace, Topic};
+use futures_util::FutureExt as _;
+
+use super::Result;
+use super::error::{StateError, listed};
+use super::file::ExportFile;
+use super::record::Record;
+use super::store::Store;
+use crate::runtime::source_record::topic_consumer;
+use crate::runtime::topic_log::TopicLog;
+
+/// Marks each consumer's topic in the target, where publishers may start before the consumer does.
+pub(super) async fn mark_topics(store: &Store<'_>, file: &ExportFile) -> Result<()> {
+    let Some(bus) = store.bus else {
+        return Ok(());
+    };
+    for (keyspace, topic) in topics(file)? {
+        let Some(log) = find_log(store, bus, &topic).await? else {
+            break;
+        };
+        store.call(|| log.mark(&keyspace, &topic).boxed(), BusError::kind).await?;
+    }
+    Ok(())
+}
+
+/// Fails if the store has messages after the position of any consumer in `file`.
+pub(super) async fn ensure_caught_up(store: &Store<'_>, file: &ExportFile) -> Result<()> {
+    let mut behind = Vec::new();
+    for (keyspace, topic) in topics(file)? {
+        let Some(bus) = store.bus else {
+            let risk = format!(
+                "cannot check whether `{keyspace}` has unread messages, because {} has no bus; \
+                 behind a Postgres pooler, add `spill=always` to its URL",
+                store.name
+            );
+            return Err(StateError::NeedsForce { risk });
+        };
+        let Some(log) = find_log(store, bus, &topic).await? else {
+            break;
+        };
+        for position in positions(file, &keyspace)? {
+            let has_unread = || log.has_unread(&topic, position.as_deref()).boxed();
+            if store.call(has_unread, BusError::kind).await? {
+                behind.push(format!("`{keyspace}` (topic `{topic}`)"));
+                break;
+            }
+        }
+    }
+    if behind.is_empty() {
+        return Ok(());
+    }
+    let risk = format!(
+        "these consumers have unread messages, which a move would leave behind: {}; stop the \
+         publishers, and run the consumers until they have caught up",
+        listed(&behind)
+    );
+    Err(StateError::NeedsForce { risk })
+}
+
+async fn find_log(
+    store: &Store<'_>,
+    bus: &dyn ClusterBus,
+    topic: &Topic,
+) -> Result<Option<TopicLog>> {
+    store.call(|| TopicLog::find(bus, store.group, topic).boxed(), BusError::kind).await
+}
+
+/// Returns the topic that each keyspace consumes (C10).
+fn topics(file: &ExportFile) -> Result<BTreeMap<Keyspace, Topic>> {
+    let mut topics = BTreeMap::new();
+    for record in file.records()? {
+        if let Record::Checkpoint(entry) = record?
+            && let Some(text) = &entry.position
+            && let Some((keyspace, topic)) = topic_consumer(&entry.keyspace, text)
+        {
+            topics.insert(keyspace, Topic::named(topic));
+        }
+    }
+    Ok(topics)
+}
+
+/// Returns the distinct positions of a keyspace's current shards, with `None` for those that have none.
+fn positions(file: &ExportFile, keyspace: &Keyspace) -> Result<BTreeSet<Option<String>>> {
+    let mut count = 0;
+    let mut saved = BTreeMap::new();
+    for record in file.records()? {
+        match record? {
+            Record::Keyspace(shards) if shards.name == keyspace.as_str() => {
+                count = shards.count.unwrap_or_default();
+            }
+            Record::Checkpoint(entry) if entry.keyspace == keyspace.as_str() => {
+                saved.insert(entry.shard, entry.position);
+            }
+            _ => {}
+        }
+    }
+    Ok((0..count).map(|shard| saved.remove(&shard).flatten()).collect())
+}
