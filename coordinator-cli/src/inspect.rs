@@ -222,6 +222,9 @@ Causes:
     /// --inherit-positions, which neither repeats nor skips events. For any other count, pass the
     /// lowest position in `coordinator checkpoint list` to --from, or use --from-beginning if a shard
     /// has none. That repeats the events that the other shards had already processed.
+    ///
+    /// A table's consumer inherits with --keep-positions too, and accepts any count if all of its
+    /// shards have the same position.
     #[command(after_help = "Examples:
   coordinator resize orders --count 128 --inherit-positions
   coordinator resize orders --count 100 --from 1500

@@ -32,6 +32,8 @@ mod record;
 mod replace;
 mod report;
 mod store;
+#[cfg(feature = "postgres")]
+mod tables;
 
 use std::fmt;
 use std::io::Write;

@@ -11,6 +11,8 @@ mod resize;
 mod retire;
 mod source;
 mod store;
+#[cfg(feature = "postgres")]
+mod tables;
 
 use std::sync::Arc;
 

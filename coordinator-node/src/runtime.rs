@@ -29,6 +29,8 @@ pub(crate) mod send_queue;
 pub(crate) mod shared_reads;
 pub(crate) mod source_record;
 pub(crate) mod spans;
+#[cfg(feature = "postgres")]
+pub(crate) mod table_records;
 pub(crate) mod tasks;
 pub(crate) mod topic_log;
 pub(crate) mod watch;

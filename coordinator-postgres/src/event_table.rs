@@ -1,16 +1,18 @@
-//! Reads an application's table in ID order (C3 to C11).
+//! Reads an application's table in ID order (C3 to C13).
 
 mod abandoned;
 mod batch;
 mod config;
 mod error;
 mod hints;
+mod hold;
 mod horizon;
 mod identity;
 mod key_check;
 mod lag;
 mod poller;
 mod reader;
+mod records;
 mod retries;
 mod sleep;
 mod statement;
@@ -26,10 +28,11 @@ use tokio_util::task::AbortOnDropHandle;
 pub use self::batch::{Batch, BatchDriver, ClaimedBatch};
 pub use self::config::BatchConfig;
 pub use self::error::BatchError;
-pub use self::identity::{Partitioning, TableIdentity};
+pub use self::identity::TableIdentity;
 pub use self::lag::{Lag, LagProbe};
 use self::poller::Poller;
 pub use self::reader::ShardReader;
+pub use self::records::{records_keyspace, shard_of_key};
 pub use self::retries::{FailedBatch, FailedRow};
 pub use self::statement::BatchStatement;
 use crate::connections::Connections;

@@ -229,7 +229,8 @@ pub use transaction::PgTx;
 pub mod __private {
     use crate::PostgresConfig;
     pub use crate::event_table::{
-        FailedBatch, FailedRow, Lag, LagProbe, Partitioning, ShardReader, TableIdentity,
+        FailedBatch, FailedRow, Lag, LagProbe, ShardReader, TableIdentity, records_keyspace,
+        shard_of_key,
     };
     pub use crate::session::split_parameters;
 

@@ -216,7 +216,9 @@ mod tests {
         let rules = rules();
         assert!(rules.values().filter(|forbids| **forbids).count() > 30);
         let mutants = list::all();
-        let broken: BTreeSet<&str> = mutants.iter().flat_map(|it| it.rules).copied().collect();
+        let in_sql = read("tests/integration/tests/backends/postgres/table_batches/mutants.rs");
+        let mut broken: BTreeSet<&str> = mutants.iter().flat_map(|it| it.rules).copied().collect();
+        broken.extend(in_sql.split("rule: \"").skip(1).filter_map(|it| it.split('"').next()));
         for rule in &broken {
             assert!(rules.contains_key(*rule), "no document defines {rule}");
         }

@@ -6,7 +6,7 @@ import psycopg
 import pytest
 
 from coordinator_fleet import Invalid, sync
-from support import DEADLINE, block_until, on, setting
+from support import DEADLINE, on, setting
 
 pytestmark = on("postgres")
 
@@ -18,7 +18,7 @@ def deploy(url, postgres, unique):
     def run(name, key):
         table, results = f"{unique}.{name}", Queue()
         with sync.Node(url, group="test") as node:
-            columns = "id bigserial primary key, account integer, tenant integer"
+            columns = "id bigserial primary key, account int, tenant int, amount int default 1"
             postgres.execute(f"create table if not exists {table} ({columns})")
             postgres.execute(f"insert into {table} select from generate_series(1, 2)")
 
@@ -47,7 +47,13 @@ def test_a_keyspace_with_a_position_refuses_another_table(deploy, postgres, uniq
     assert deploy("events", "account") == [3, 4]
 
 
-def test_another_key_is_logged(deploy, caplog):
+def test_a_reloaded_table_is_refused(deploy, postgres, unique):
+    assert deploy("events", "account") == [1, 2]
+    postgres.execute(f"truncate {unique}.events restart identity")
+    postgres.execute(f"insert into {unique}.events (amount) values (-1), (-2)")
+    assert "row 2 is not the row that was handled" in deploy("events", "account")
+
+
+def test_another_key_needs_no_steps(deploy):
     assert deploy("events", "account") == [1, 2]
     assert deploy("events", "tenant") == [3, 4]
-    block_until(lambda: "`account`, and are now divided by integer key `tenant`" in caplog.text)

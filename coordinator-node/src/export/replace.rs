@@ -117,6 +117,10 @@ async fn overwrites(
         );
         return Err(StateError::NeedsForce { risk });
     }
+    #[cfg(feature = "postgres")]
+    if !is_forced {
+        super::tables::ensure_positions_stay(store, file).await?;
+    }
     let copied = file.schedules()?;
     let schedules = inventory::paused_except(store, &copied).await?;
     if !schedules.is_empty() {

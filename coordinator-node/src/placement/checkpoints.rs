@@ -125,7 +125,7 @@ fn location(keyspace: &Keyspace, work: &Work) -> Location {
     Location { keyspace, shard }
 }
 
-fn read<'f>(
+pub(super) fn read<'f>(
     store: &'f Store,
     keyspace: &'f Keyspace,
     wanted: Vec<Work>,

@@ -77,17 +77,18 @@ impl Node {
         keyspace: impl Into<Keyspace>,
         work: impl Into<Work>,
     ) -> Result<Option<Owner>> {
-        let work = work.into();
-        owner(&self.placement().store, keyspace.into(), |_| Some(work)).await
+        owner(&self.placement().store, keyspace.into(), Wanted::Work(work.into())).await
     }
 
-    /// Like [`Self::owner_of`], for the shard that `key` belongs to.
+    /// Like [`Self::owner_of`], for the shard that `key` belongs to. If the keyspace consumes a
+    /// Postgres table by a key column, pass that column's value as text.
     pub async fn owner_of_key(
         &self,
         keyspace: impl Into<Keyspace>,
         key: impl AsRef<[u8]>,
     ) -> Result<Option<Owner>> {
-        owner(&self.placement().store, keyspace.into(), move |document| route(document, key)).await
+        let wanted = Wanted::Key(key.as_ref().to_vec());
+        owner(&self.placement().store, keyspace.into(), wanted).await
     }
 }
 
@@ -103,8 +104,7 @@ impl Operator {
         keyspace: impl Into<Keyspace>,
         work: impl Into<Work>,
     ) -> Result<Option<Owner>> {
-        let work = work.into();
-        owner(&self.placement().store, keyspace.into(), |_| Some(work)).await
+        owner(&self.placement().store, keyspace.into(), Wanted::Work(work.into())).await
     }
 
     /// Like [`Self::owner_of`], for the shard that `key` belongs to.
@@ -113,7 +113,8 @@ impl Operator {
         keyspace: impl Into<Keyspace>,
         key: impl AsRef<[u8]>,
     ) -> Result<Option<Owner>> {
-        owner(&self.placement().store, keyspace.into(), move |document| route(document, key)).await
+        let wanted = Wanted::Key(key.as_ref().to_vec());
+        owner(&self.placement().store, keyspace.into(), wanted).await
     }
 }
 
@@ -141,16 +142,30 @@ async fn leader(
     }))
 }
 
-async fn owner(
-    store: &Store,
-    keyspace: Keyspace,
-    select: impl FnOnce(&Document) -> Option<Work>,
-) -> Result<Option<Owner>> {
+enum Wanted {
+    Work(Work),
+    Key(Vec<u8>),
+}
+
+async fn owner(store: &Store, keyspace: Keyspace, wanted: Wanted) -> Result<Option<Owner>> {
     let stored = store.find_document(&keyspace).await?;
     let Some(document) = stored.filter(|document| !document.slots.is_empty()) else {
         return Ok(None);
     };
-    let Some(work) = select(&document) else {
+    #[cfg(feature = "postgres")]
+    let wanted = match wanted {
+        Wanted::Key(key) => match super::tables::shard_of(store, &keyspace, &document, &key).await?
+        {
+            Some(shard) => Wanted::Work(shard.into()),
+            None => Wanted::Key(key),
+        },
+        work @ Wanted::Work(_) => work,
+    };
+    let work = match wanted {
+        Wanted::Work(work) => Some(work),
+        Wanted::Key(key) => route(&document, &key),
+    };
+    let Some(work) = work else {
         return Ok(None);
     };
     check_work(&keyspace, &document, &work)?;
@@ -175,9 +190,9 @@ async fn owner(
     }))
 }
 
-fn route(document: &Document, key: impl AsRef<[u8]>) -> Option<Work> {
+fn route(document: &Document, key: &[u8]) -> Option<Work> {
     if document.is_item_set() {
-        return Some(Work::Item(std::str::from_utf8(key.as_ref()).ok()?.to_owned()));
+        return Some(Work::Item(std::str::from_utf8(key).ok()?.to_owned()));
     }
     let count = NonZeroU16::new(document.slots.len().try_into().ok()?)?;
     Some(document.routing.shard_of(key, count).into())

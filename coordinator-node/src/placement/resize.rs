@@ -8,7 +8,7 @@ use coordinator_core::{
     Document, Epoch, Keyspace, Layout, Member, MemberLife, MembershipError, Position, Swapped, Work,
 };
 
-use super::checkpoints::{Edit, Overwrite, check_position};
+use super::checkpoints::{Edit, Overwrite, check_position, read};
 use super::error::PlacementError;
 use super::repeats::{warn_of_nothing_inherited, warn_of_repeats};
 use super::source::forget_after_reset;
@@ -28,7 +28,8 @@ pub enum StartPositions {
     /// Each shard starts at its own position. There must be one entry per new shard.
     PerShard(Vec<Option<Position>>),
     /// Each shard number keeps its position. Use this if shards stand for external partitions. If
-    /// you route keys to shards, it can skip events.
+    /// you route keys to shards, it can skip events. If the shards divide a Postgres table, this
+    /// means [`Self::Inherit`].
     Keep,
     /// New shard `j` starts at the position of old shard `j mod old_count`, or without a checkpoint
     /// if that shard has none. The new count must be a multiple of the old one.
@@ -36,6 +37,8 @@ pub enum StartPositions {
     /// This neither repeats nor skips events, provided that all shards read one log and a key's shard
     /// is `hash mod count`, as with [`owns`](crate::OwnedShard::owns). With any other mapping, it can
     /// skip events.
+    ///
+    /// If the shards divide a Postgres table and all have the same position, any count works.
     Inherit,
 }
 
@@ -101,7 +104,7 @@ impl Placement {
     /// # Errors
     /// Returns [`PlacementError::InUse`] if a live member serves the keyspace or is still listed as
     /// an owner. Item sets and dense keyspaces can't be resized. [`StartPositions::Inherit`] is
-    /// rejected unless `count` is a multiple of the current count.
+    /// rejected unless `count` is a multiple of the current count, or the shards of a table are level.
     pub async fn resize(
         &self,
         keyspace: impl Into<Keyspace>,
@@ -130,7 +133,16 @@ impl Placement {
                 }
             };
 
-            let (mut placeholder, old_count) = close(store, keyspace, count, &start).await?;
+            let expects_new_shards = start == StartPositions::Inherit;
+            #[cfg(feature = "postgres")]
+            let is_table = matches!(start, StartPositions::Keep | StartPositions::Inherit)
+                && super::tables::is_divided(store, keyspace).await?;
+            #[cfg(not(feature = "postgres"))]
+            let is_table = false;
+            let start = if is_table { StartPositions::Inherit } else { start };
+
+            let (mut placeholder, old_count) =
+                close(store, keyspace, count, &start, is_table).await?;
             let inherits = start == StartPositions::Inherit;
             let mut overwrite = Overwrite::default();
             if has_checkpoints {
@@ -143,6 +155,9 @@ impl Placement {
             // The old shards are fenced now, so no late transaction can change these.
             let previous = |shard| overwrite.previous.get(&Work::from(shard)).cloned().flatten();
             let old: Vec<_> = (0..old_count).map(previous).collect();
+            if is_table {
+                check_level(keyspace, &old, count)?;
+            }
             let new_start = |shard: u16| start.position(shard.into(), &old);
             if has_checkpoints && inherits {
                 overwrite.pending = (old_count..count)
@@ -155,7 +170,7 @@ impl Placement {
             }
             let new: Vec<_> = (0..count).map(new_start).collect();
             warn_of_repeats(keyspace, &old, &new, start == StartPositions::Keep);
-            if inherits && count == old_count {
+            if expects_new_shards && count == old_count {
                 warn_of_nothing_inherited(keyspace, count);
             }
 
@@ -195,6 +210,7 @@ async fn close(
     keyspace: &Keyspace,
     new_count: u16,
     start: &StartPositions,
+    is_table: bool,
 ) -> Result<(Document, u16)> {
     let mut retries = store.retries();
     loop {
@@ -202,10 +218,18 @@ async fn close(
             return Err(PlacementError::UnknownKeyspace { keyspace: keyspace.clone() });
         };
         let count = shard_count(keyspace, &current)?;
-        start.check_change(keyspace, count, new_count)?;
+        if !is_table {
+            start.check_change(keyspace, count, new_count)?;
+        }
         let owners: BTreeSet<_> =
             current.numbered().filter_map(|(shard, _)| current.owner(shard).cloned()).collect();
         check_stopped(store, keyspace, &owners).await?;
+        if is_table {
+            let shards: Vec<_> = (0..count).map(Work::from).collect();
+            let mut stored = read(store, keyspace, shards.clone()).await?;
+            let old: Vec<_> = shards.iter().map(|shard| stored.remove(shard)?.position).collect();
+            check_level(keyspace, &old, new_count)?;
+        }
 
         let placeholder = resize_placeholder(&current, count);
         let mut swap = store.replacement(keyspace, &placeholder, current.epoch)?;
@@ -227,6 +251,25 @@ async fn close(
             }
         }
     }
+}
+
+/// Fails unless `count` shards can inherit the `old` positions in a table, and repeat or skip no row.
+fn check_level(keyspace: &Keyspace, old: &[Option<Position>], count: u16) -> Result<()> {
+    if usize::from(count).is_multiple_of(old.len()) || old.iter().all(|it| Some(it) == old.first())
+    {
+        return Ok(());
+    }
+    let id = |position: &Option<Position>| position.as_ref()?.as_str().parse::<i64>().ok();
+    let restart = match old.iter().map(id).min().flatten() {
+        Some(lowest) => format!("`--from {lowest}` (`StartPositions::At` in Rust)"),
+        None => "`--from-beginning` (`StartPositions::Beginning` in Rust)".to_owned(),
+    };
+    Err(PlacementError::rejected(format!(
+        "cannot keep the positions of `{keyspace}`: its shards are at different rows of their table, \
+         and {count} is not a multiple of {}; choose a multiple, or stop the writers and let every \
+         shard catch up, or pass {restart}, which repeats the rows that some shards have passed",
+        old.len()
+    )))
 }
 
 fn shard_count(keyspace: &Keyspace, document: &Document) -> Result<u16> {

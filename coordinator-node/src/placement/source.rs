@@ -14,6 +14,7 @@ impl Placement {
     ///
     /// A consumer fails if its keyspace has positions in another source. Call this if you know that
     /// they are right for the new one, for example because you copied a table along with its IDs.
+    /// This also overrides a table consumer's refusal of a new key or a restarted sequence.
     /// Otherwise, [reset every shard](Self::reset_checkpoints), which also forgets the source.
     pub async fn forget_source(&self, keyspace: impl Into<Keyspace>) -> Result<Option<String>> {
         forget(&self.store, &keyspace.into()).await
@@ -28,6 +29,8 @@ fn forget<'f>(store: &'f Store, keyspace: &'f Keyspace) -> Precompiled<'f, Resul
         loop {
             let old = call(record.read(), CheckpointError::kind).await?;
             if call(record.swap(&old, None), CheckpointError::kind).await? {
+                #[cfg(feature = "postgres")]
+                super::tables::forget(store, keyspace).await?;
                 let unknown = || (!old.is_empty()).then(|| "an unknown source".to_owned());
                 return Ok(old.source.as_ref().map(ToString::to_string).or_else(unknown));
             }

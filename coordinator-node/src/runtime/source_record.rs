@@ -27,7 +27,7 @@ pub(crate) struct Table {
     pub(crate) name: String,
     /// The ID column.
     pub(crate) column: String,
-    /// How the rows are divided among the shards. This is only compared and shown.
+    /// How 0.1.7 last divided the rows, which applies until the claims have their own records (C12).
     pub(crate) division: Option<Division>,
 }
 
@@ -86,12 +86,6 @@ impl fmt::Display for Source {
                 write!(f, "table `{schema}.{name}` (ID column `{column}`)")
             }
         }
-    }
-}
-
-impl fmt::Display for Division {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} `{}`", self.kind, self.text)
     }
 }
 

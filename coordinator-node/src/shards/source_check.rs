@@ -9,7 +9,7 @@ use std::time::Duration;
 use coordinator_core::{Backoff, CheckpointStore, ShardId, StoredCheckpoint, Topic};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use tracing::{debug, error, info};
+use tracing::{debug, info};
 
 use super::checkpoint::{Purpose, retry};
 use super::keyspace::ShardLease;
@@ -104,7 +104,7 @@ async fn check(
             && is_new
             && (is_written || attempts.into_inner() > 1)
         {
-            log_change(lease, recorded, source);
+            info!(%keyspace, "keeping the positions in {recorded} for {source}");
         }
         if is_written {
             return Ok(None);
@@ -113,12 +113,10 @@ async fn check(
     }
 }
 
-/// Keeps the recorded key if the loop has none that works, so that a typo can't hide a change.
+/// Keeps the key that 0.1.7 has recorded, because the first claim needs it (C12).
 fn with_last_division(source: &Source, recorded: Option<&Source>) -> Source {
     let mut source = source.clone();
-    if let Source::Table(table) = &mut source
-        && table.division.is_none()
-    {
+    if let Source::Table(table) = &mut source {
         table.division = recorded.and_then(Source::division).cloned();
     }
     source
@@ -157,16 +155,4 @@ fn conflict(lease: &ShardLease, recorded: &Source, source: &Source) -> String {
          new source, run `coordinator checkpoint forget-source {group} {separator}{}`",
         shell_word(keyspace)
     )
-}
-
-/// Logs how `source` differs from the one that the positions were saved for.
-fn log_change(lease: &ShardLease, recorded: &Source, source: &Source) {
-    let keyspace = &lease.served.keyspace;
-    match recorded.division().zip(source.division()) {
-        Some((old, new)) if old != new => error!(%keyspace,
-            "the rows of {source} were divided among the shards by {old}, and are now divided by \
-             {new}; rows may be skipped or applied twice, unless both choose the same shards, or \
-             the writers were stopped and every shard had caught up"),
-        Some(_) | None => info!(%keyspace, "keeping the positions in {recorded} for {source}"),
-    }
 }

@@ -1,21 +1,18 @@
-//! Describes a table and its key for the [check](super::source_check) of a keyspace's source.
+//! Describes a table for the [check](super::source_check) of a keyspace's source.
 
 use std::future::ready;
 use std::sync::{Arc, Weak};
 
 use coordinator_backend_kit::__private::Precompiled;
-use coordinator_core::{Routing, with_causes};
-use coordinator_postgres::__private::{Partitioning, ShardReader, TableIdentity};
+use coordinator_core::with_causes;
+use coordinator_postgres::__private::{ShardReader, TableIdentity};
 use coordinator_postgres::BatchError;
 use futures_util::FutureExt as _;
 
 use super::checkpoint::outcome;
 use super::keyspace::ShardLease;
 use super::source_check::{self, IsOther};
-use crate::runtime::source_record::{Division, Source, Table};
-
-/// A longer expression is recorded as its start and a hash.
-const MAX_EXPRESSION_BYTES: usize = 1_000;
+use crate::runtime::source_record::{Source, Table};
 
 /// Fails if the keyspace's positions belong to another source (C10). Returns `false` if the shard was
 /// lost first. An unfinished call doesn't delay a handoff.
@@ -35,7 +32,7 @@ async fn compare(lease: &Weak<ShardLease>, reader: &Arc<ShardReader>) -> Result<
         schema: identity.schema.clone(),
         name: identity.name.clone(),
         column: identity.column.clone(),
-        division: identity.partitioning.clone().map(division),
+        division: None,
     };
     let is_other = is_other(reader.clone(), identity);
     let start = |lease| source_check::spawn(lease, Source::Table(table), is_other);
@@ -57,10 +54,10 @@ async fn compare(lease: &Weak<ShardLease>, reader: &Arc<ShardReader>) -> Result<
 /// Returns whether one of several shards takes every row, by using its own number as the hash. Its
 /// table then isn't the keyspace's, because each shard can have another.
 fn takes_whole_table(lease: &ShardLease, identity: &TableIdentity) -> bool {
-    let Some(Partitioning::Expression(sql)) = &identity.partitioning else {
+    let Some(sql) = &identity.expression else {
         return false;
     };
-    lease.count.get() > 1 && sql.parse() == Ok(lease.shard.get())
+    lease.count.get() > 1 && sql.trim().parse() == Ok(lease.shard.get())
 }
 
 fn is_other(reader: Arc<ShardReader>, identity: TableIdentity) -> IsOther {
@@ -72,20 +69,6 @@ fn is_other(reader: Arc<ShardReader>, identity: TableIdentity) -> IsOther {
             return ready(Ok(false)).boxed();
         }
         let names = [schema.clone(), name.clone(), column.clone()];
-        reader.has_other_sequence(names, &identity).boxed()
+        reader.is_other_source(names, &identity).boxed()
     })
-}
-
-fn division(partitioning: Partitioning) -> Division {
-    let (kind, mut text) = match partitioning {
-        Partitioning::IntegerKey(column) => ("integer key", column),
-        Partitioning::TextKey(column) => ("text key", column),
-        Partitioning::Expression(sql) => ("expression", sql),
-    };
-    if text.len() > MAX_EXPRESSION_BYTES {
-        let hash = Routing::Xxh3.hash(text.as_bytes());
-        let start: String = text.chars().take(MAX_EXPRESSION_BYTES / 4).collect();
-        text = format!("{start}… ({hash:016x})");
-    }
-    Division { kind: kind.to_owned(), text }
 }

@@ -2,40 +2,57 @@
 -- transaction (C6 to C8). The bound and its generation come from `poll_event_table`.
 
 -- Fences a shard, and returns `POSITION:ID,ID,...`: the position to save afterward, and the shard's
--- next IDs up to `bound`. The caller has locked the table before taking its snapshot (C6).
+-- next IDs up to `bound`. The caller has locked the table before taking its snapshot (C6). Returns
+-- `POSITION:held` if the shard has to wait for the others, and `can_wait` is set (C12).
 --
 -- `key_column` and `expression` are empty unless they choose the shard. `idle_timeout` is in
 -- milliseconds. The settings keep the planner from sorting a whole backlog for each batch.
-create or replace function {schema}.claim_batch(
+create or replace function {schema}.claim_next_batch(
     the_key text, its_token bigint, relation regclass, the_column text, generation text,
     bound bigint, its_shard integer, shard_count integer, key_column text, expression text,
-    most integer, idle_timeout integer
+    most integer, idle_timeout integer, records_id uuid, can_wait boolean
 )
 returns text language plpgsql volatile set enable_sort = off set jit = off as $$
 declare
     -- Keeps the statement short if few rows belong to the shard.
     max_scanned constant integer := 1000000;
+    min_backlog constant integer := 1000;
+    witness_batches constant integer := 20;
+    start record;
     after bigint;
-    upto bigint := bound;
+    upto bigint;
     ids bigint[];
 begin
     perform {schema}.check_batch(relation, generation);
     perform {schema}.limit_idle_time(idle_timeout);
     perform pg_catalog.pg_advisory_xact_lock_shared({schema}.batch_lock(the_key));
-    after := coalesce({schema}.load_in(the_key, its_token)::bigint, -9223372036854775808);
+    start := {schema}.check_position(the_key, its_token, relation, the_column, generation, bound,
+        its_shard, shard_count, key_column, expression, records_id);
+    after := start.after;
+    start.is_held := start.is_held and can_wait;
+    bound := case when start.is_held then after else start.upto end;
+    upto := bound;
     if bound::numeric - after > max_scanned then
         execute format('select least(min(%1$I)::numeric + $2, $3) from %2$s where %1$I > $1',
             the_column, relation) into upto using after, max_scanned, bound;
     end if;
     select * into upto, ids from {schema}.select_ids(relation, the_column,
-        {schema}.shard_filter(relation, key_column, expression, its_shard, shard_count),
+        {schema}.shard_filter(relation, '', start.hash, its_shard, shard_count),
         after, upto, most);
     -- Unless the batch is full, the shard has no other rows up to there.
     upto := coalesce(ids[most], greatest(upto, after));
     perform pg_catalog.set_config('coordinator.batch', upto || '/' || the_key, true);
+    -- Reading a witness is costly, so a backlog only replaces it every few batches (C13).
+    if start.is_changed or ids <> '{}' and not coalesce(bound::numeric - upto > min_backlog
+        and upto - (start.new_record ->> 'id')::numeric < witness_batches * (upto::numeric - after), false)
+    then
+        perform pg_catalog.set_config('coordinator.record', jsonb_build_object(
+            'records', records_id, 'shard', its_shard, 'record', start.new_record,
+            'table', relation::oid, 'column', the_column, 'last', ids[cardinality(ids)])::text, true);
+    end if;
     -- A commit runs the query of a holdable cursor, so it fails until `save_batch` closes this (C8).
     execute 'declare coordinator_batch no scroll cursor with hold for select {schema}.refuse_commit()';
-    return upto || ':' || pg_catalog.array_to_string(ids, ',');
+    return upto || ':' || case when start.is_held then 'held' else array_to_string(ids, ',') end;
 end $$;
 
 -- Returns the first IDs above `after` and up to `upto` whose rows match `condition`. If that fails on
@@ -79,7 +96,75 @@ begin
     end loop;
 end $$;
 
--- Saves the position that `claim_batch` returned, and lets the transaction commit (C8).
+-- Release 0.1.7 calls this. It would claim again at once if it were held.
+create or replace function {schema}.claim_batch(
+    the_key text, its_token bigint, relation regclass, the_column text, generation text,
+    bound bigint, its_shard integer, shard_count integer, key_column text, expression text,
+    most integer, idle_timeout integer
+)
+returns text language plpgsql volatile as $$
+begin
+    return {schema}.claim_next_batch(the_key, its_token, relation, the_column, generation, bound,
+        its_shard, shard_count, key_column, expression, most, idle_timeout,
+        {schema}.batch_records_id(the_key), false);
+end $$;
+
+-- Fences a shard, and checks its position against its record (C12, C13). The shard may read the IDs
+-- above `after` and up to `upto` whose `hash` is its own. `is_changed` compares `new_record` with
+-- the stored one.
+create or replace function {schema}.check_position(
+    the_key text, its_token bigint, relation regclass, the_column text, generation text,
+    bound bigint, its_shard integer, shard_count integer, key_column text, expression text,
+    records_id uuid, out after bigint, out upto bigint, out hash text, out is_held boolean,
+    out new_record jsonb, out is_changed boolean
+)
+language plpgsql volatile as $$
+declare
+    home constant text := {schema}.batch_home();
+    wanted constant jsonb :=
+        {schema}.wanted_division(relation, key_column, expression, its_shard, home);
+    is_exempt constant boolean := wanted ->> 'kind' = 'own';
+    division jsonb := wanted;
+    old_record jsonb := {schema}.read_batch_record(records_id, its_shard);
+begin
+    if not is_exempt and old_record -> 'division' is distinct from wanted then
+        if wanted <> {schema}.recorded_division(
+            the_key, records_id, relation, the_column, shard_count, wanted, home)
+        then
+            perform {schema}.switch_division(
+                the_key, records_id, relation, the_column, shard_count, wanted);
+        end if;
+    end if;
+    after := coalesce({schema}.load_in(the_key, its_token)::bigint, -9223372036854775808);
+    -- Another shard may have switched before that locked our checkpoint.
+    old_record := {schema}.read_batch_record(records_id, its_shard);
+    if not is_exempt and old_record -> 'division' is distinct from wanted then
+        division := {schema}.recorded_division(
+            the_key, records_id, relation, the_column, shard_count, wanted, home);
+    end if;
+
+    new_record := jsonb_build_object('division', division, 'home', home,
+        'storage', split_part(generation, '/', 1) || '/' || split_part(generation, '/', 2));
+    if old_record -> 'storage' is distinct from new_record -> 'storage' then
+        perform {schema}.check_witnesses(
+            the_key, records_id, relation, the_column, shard_count, new_record);
+    end if;
+    -- Keep the witness, unless the position was moved back to before it.
+    if (old_record ->> 'id')::bigint <= after and old_record ->> 'home' = home then
+        new_record := old_record || new_record;
+    end if;
+    is_changed := new_record is distinct from old_record;
+
+    hash := coalesce({schema}.division_hash(division, shard_count), expression);
+    upto := bound;
+    is_held := false;
+    if division <> wanted then
+        select * into upto, is_held
+            from {schema}.limit_catch_up(the_key, shard_count, division, after, bound);
+    end if;
+end $$;
+
+-- Saves the position that a claim returned, and lets the transaction commit (C8).
 create or replace function {schema}.save_batch(the_key text, its_token bigint, upto bigint)
 returns void language plpgsql volatile as $$
 begin
@@ -91,6 +176,7 @@ begin
             'batch, and use the same connection');
     end if;
     perform {schema}.save_in(the_key, its_token, upto::text);
+    perform {schema}.save_batch_record(the_key);
     execute 'close coordinator_batch';
     perform pg_catalog.set_config('coordinator.batch', 'saved', true);
 end $$;
@@ -175,36 +261,13 @@ begin
         hash, shard_count, its_shard);
 end $$;
 
--- Returns an integer expression for a key: an integer itself, or the first four bytes of the SHA-256
--- of a text or UUID, in little-endian order.
+-- Returns an integer expression for a key, which is case-sensitive even for `citext`. Release 0.1.7
+-- calls this for its hints.
 create or replace function {schema}.key_hash(relation regclass, key_column text, shard_count integer)
 returns text language plpgsql volatile as $$
-declare
-    key_type pg_catalog.pg_type;
-    digest constant text := format('sha256(convert_to(%I::text, ''UTF8''))', key_column);
 begin
-    select t.* into key_type from pg_catalog.pg_attribute as a
-        join pg_catalog.pg_type as t on t.oid = a.atttypid
-        where a.attrelid = relation and a.attname = key_column and not a.attisdropped;
-    if not found then
-        perform {schema}.refuse_batch('CO005', format('column "%s" does not exist; pass the key '
-            'column''s name in the database as `key`, or SQL as `expression`', key_column));
-    end if;
-    while key_type.typtype = 'd' loop
-        select t.* into key_type from pg_catalog.pg_type as t where t.oid = key_type.typbasetype;
-    end loop;
-    if key_type.oid in ('int2'::regtype, 'int4'::regtype, 'int8'::regtype) then
-        return pg_catalog.quote_ident(key_column);
-    elsif key_type.typcategory <> 'S' and key_type.oid <> 'uuid'::regtype then
-        perform {schema}.refuse_batch('CO005', format('key "%s" has type %s; use an integer, text or '
-            'UUID column, or pass SQL that gives an integer as `expression`',
-            key_column, key_type.oid::regtype));
-    elsif 256 % shard_count = 0 then
-        -- The other bytes don't change the remainder.
-        return format('get_byte(%s, 0)', digest);
-    end if;
-    return format('(select get_byte(h, 0) + get_byte(h, 1) * 256 + get_byte(h, 2) * 65536 '
-        '+ get_byte(h, 3) * 16777216::bigint from %s as h)', digest);
+    return {schema}.division_hash({schema}.case_sensitive(
+        {schema}.wanted_division(relation, key_column, '', null, null)), shard_count);
 end $$;
 
 -- Clients read the problem from `detail`, because drivers decorate the message.

@@ -176,19 +176,21 @@ create or replace function {schema}.shard_of_key(
     the_key text, out its_group text, out its_keyspace text, out its_shard integer
 )
 language plpgsql immutable as $$
-declare
-    parts text[] := pg_catalog.regexp_match(the_key, '^([^/]*)/shard/(.*)/([0-9]{1,5})$');
 begin
-    its_group := replace(replace(parts[1], '%2F', '/'), '%25', '%');
-    its_keyspace := parts[2];
-    its_shard := parts[3]::integer;
+    -- Capturing the parts would take several times as long.
+    if the_key ~ '^[^/]*/shard/.*/[0-9]{1,5}$' then
+        its_group := replace(replace(split_part(the_key, '/', 1), '%2F', '/'), '%25', '%');
+        its_keyspace := left(substr(the_key, strpos(the_key, '/') + length('/shard/')),
+            -1 - length(split_part(the_key, '/', -1)));
+        its_shard := split_part(the_key, '/', -1);
+    end if;
 end $$;
 
 -- Raises `CO004` unless this database granted the lease or replaced the one that did.
 create or replace function {schema}.check_store(cluster text, database text)
 returns void language plpgsql volatile as $$
 declare
-    here text := (select c.system_identifier::text from pg_catalog.pg_control_system() as c);
+    here text := (pg_catalog.pg_control_system()).system_identifier;
     is_here boolean := here = cluster;
 begin
     if not is_here then

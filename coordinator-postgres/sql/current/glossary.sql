@@ -13,6 +13,8 @@
 --   fences.sql         fencing for application transactions
 --   tables.sql         reading an application's table in ID order
 --   batches.sql        claiming and saving a batch of that table's IDs
+--   divisions.sql      how those rows are divided among shards, and switching to another key
+--   batch_records.sql  what each of those shards records beside its position
 --   bus.sql            publishing from SQL and reading the durable log
 --   topic_ids.sql      the hash function for topic IDs
 --   identity.sql       data loss and clock steps

@@ -300,6 +300,44 @@ begin
     where s.seqrelid = id_sequence);
 end $$;
 
+-- Returns whether the names in a source record lead to other rows than those of `relation`, which
+-- draws its IDs from `id_sequence` (C10). This only reads the catalogs, so it needs no privilege on
+-- the recorded table or its schema.
+create or replace function {schema}.is_other_source(
+    its_schema text, its_table text, the_column text, relation regclass, id_sequence regclass
+)
+returns boolean language plpgsql volatile as $$
+declare
+    recorded constant regclass := (select c.oid from pg_catalog.pg_class as c
+        join pg_catalog.pg_namespace as n on n.oid = c.relnamespace
+        where n.nspname = its_schema and c.relname = its_table and c.relkind in ('r', 'p'));
+begin
+    if recorded is null then
+        return false;
+    elsif recorded <> relation then
+        return not exists (
+            with recursive ancestors (parent) as (
+                select recorded::oid
+                union select i.inhparent from pg_catalog.pg_inherits as i
+                    join ancestors on i.inhrelid = ancestors.parent
+            )
+            select from ancestors where parent = relation);
+    end if;
+    -- The loop names another ID column, which is fine if the recorded one is gone or has its sequence.
+    return coalesce((
+        select bool_and(s.seqrelid <> id_sequence) from pg_catalog.pg_attribute as a
+        join pg_catalog.pg_sequence as s on s.seqrelid in (
+            select d.refobjid from pg_catalog.pg_attrdef as def
+                join pg_catalog.pg_depend as d on d.objid = def.oid
+                    and d.classid = 'pg_catalog.pg_attrdef'::regclass
+                    and d.refclassid = 'pg_catalog.pg_class'::regclass
+                where def.adrelid = recorded and def.adnum = a.attnum
+            union all select d.objid from pg_catalog.pg_depend as d
+                where d.classid = 'pg_catalog.pg_class'::regclass and d.refclassid = d.classid
+                    and d.refobjid = recorded and d.refobjsubid = a.attnum and d.deptype = 'i')
+        where a.attrelid = recorded and a.attname = the_column), false);
+end $$;
+
 -- Returns a relation's name for a statement that may run with another `search_path`.
 create or replace function {schema}.qualified_name(relation regclass)
 returns text language sql stable as $$

@@ -35,6 +35,12 @@ begin
                     log_end log_flush_on_commit log_poll log_poll_numbers log_resume log_resume_numbers
                     open_batches poll_event_table refuse_batch refuse_commit row_security_problem save_batch
                     shard_filter table_generation'),
+                (8, 'are_shards_level batch_home batch_positions batch_records_id batch_records_name
+                    case_sensitive check_collation check_position check_witnesses checkpoint_command
+                    claim_next_batch division_hash has_only_digits hint_hash is_other_source
+                    limit_catch_up parse_batch_record read_batch_record recorded_division row_witness
+                    save_batch_record source_division switch_division wanted_division
+                    write_batch_record'),
                 (8, 'has_exited is_unused_fence schema_version_8 sweep_stale_rows terminations
                     commit_error fence_transaction log_append select_ids
                     track_sessions')

@@ -9,8 +9,10 @@ use std::sync::Arc;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::ShardGuard;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 pub use self::driver::BatchDriver;
+use super::hold::Hold;
 use super::retries::Claim;
 use super::statement::{BatchStatement, quoted_name};
 use super::{BatchConfig, BatchError};
@@ -49,6 +51,9 @@ pub(super) struct Consumer {
     pub(super) config: BatchConfig,
     pub(super) guard: Box<dyn ShardGuard>,
     pub(super) count: NonZeroU16,
+    /// The ID of the keyspace that holds the shards' records.
+    pub(super) records: Uuid,
+    pub(super) hold: Hold,
     /// The position that the last batch saved, in a transaction that may have rolled back.
     pub(super) saved: Mutex<Option<i64>>,
     /// The last claim, until the loop asks for another batch.
@@ -115,7 +120,7 @@ impl Batch {
     }
 
     /// Locks the table, so that nothing rewrites it or moves its rows after the snapshot is taken.
-    /// Only `claim_batch` takes a snapshot.
+    /// Only `claim_next_batch` takes a snapshot.
     fn first_step(&self) -> Result<Step, BatchError> {
         let lock = format!("lock table {} in access share mode", quoted_name(&self.bound.names));
         Ok(Step::Run(Stage::Lock, self.command(lock)?))
@@ -151,7 +156,7 @@ impl Batch {
     }
 
     fn claim(&self) -> Result<BatchStatement, BatchError> {
-        let Consumer { table, column, config, guard, count, .. } = &*self.consumer;
+        let Consumer { table, column, config, guard, count, records, .. } = &*self.consumer;
         let arguments = [
             (
                 "regclass",
@@ -166,8 +171,10 @@ impl Batch {
             ("text", config.expression.clone().unwrap_or_default()),
             ("integer", self.limit.to_string()),
             ("integer", config.idle_timeout.as_millis().to_string()),
+            ("uuid", records.to_string()),
+            ("boolean", "true".to_owned()),
         ];
-        let call = FenceStatement::with_arguments(guard.lease()?, "claim_batch", arguments)?;
+        let call = FenceStatement::with_arguments(guard.lease()?, "claim_next_batch", arguments)?;
         Ok(BatchStatement::call(table, call))
     }
 
@@ -180,9 +187,12 @@ impl Batch {
         });
     }
 
-    /// Parses the result of `claim_batch`.
+    /// Parses the result of `claim_next_batch`, and notes whether the shard is held.
     fn parse(&self, value: &str) -> Option<ClaimedBatch> {
         let (position, ids) = value.split_once(':')?;
+        let is_held = ids == "held";
+        self.consumer.hold.record(is_held);
+        let ids = if is_held { "" } else { ids };
         Some(ClaimedBatch {
             consumer: self.consumer.clone(),
             ids: ids.split_terminator(',').map(str::parse).collect::<Result<_, _>>().ok()?,

@@ -4,6 +4,8 @@ use std::num::NonZeroU16;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use uuid::Uuid;
+
 use super::hints::Division;
 use super::sleep::MAX_SLEEP;
 
@@ -15,8 +17,9 @@ const IDLE_TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(1)..=Durat
 
 /// Settings for `OwnedShard::batches`. A string converts to the settings for that [key](Self::key).
 ///
-/// Checkpoints depend on which shard each row belongs to. Every process must use the same key or
-/// expression, and you can only change it while all shards have the same position.
+/// Checkpoints depend on which shard each row belongs to. If you change the key, the shards keep the
+/// old one until they have caught up with each other. You can only replace an expression while they
+/// all have the same position.
 ///
 /// # Examples
 /// ```
@@ -89,8 +92,8 @@ impl BatchConfig {
 
     /// Returns what a poll needs to tell which of `count` shards have rows. An expression gets no
     /// hints, because the poll would run it under another role.
-    pub(super) fn division(&self, count: NonZeroU16) -> Option<Division> {
-        self.key.clone().filter(|_| count.get() > 1).map(|key| Division { key, count })
+    pub(super) fn division(&self, count: NonZeroU16, records: Uuid) -> Option<Division> {
+        self.key.clone().filter(|_| count.get() > 1).map(|key| Division { key, count, records })
     }
 
     /// Says what is wrong with these settings for a keyspace of `count` shards.

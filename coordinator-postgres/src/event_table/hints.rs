@@ -8,14 +8,16 @@ use std::time::Duration;
 use coordinator_core::with_causes;
 use tokio::time::Instant;
 use tracing::debug;
+use uuid::Uuid;
 
 use super::sleep::MAX_IDS_BEHIND;
 use super::statement::quoted_name;
 use crate::pool::Pool;
 use crate::store_error::StoreError;
 
-/// Returns the SQL that claims use for a key's hash, or no row if our role can't read the key.
-const KEY_HASH: &str = "select {schema}.key_hash($1::text::regclass, $2, $3) \
+/// Returns the SQL that claims use for a key's hash. It is null while they use another key, and there
+/// is no row if our role can't read the key.
+const KEY_HASH: &str = "select {schema}.hint_hash($4::text::uuid, $1::text::regclass, $2, $3) \
     where pg_catalog.has_column_privilege($1::text, $2::text, 'select')";
 /// How long that result, or a failure, is remembered. Privileges and column types can change.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -25,6 +27,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct Division {
     pub(super) key: String,
     pub(super) count: NonZeroU16,
+    /// The ID of the keyspace that holds the shards' records.
+    pub(super) records: Uuid,
 }
 
 /// A table, as a successful poll has found it.
@@ -143,8 +147,9 @@ async fn build_query(
     division: &Division,
 ) -> Result<Option<String>, StoreError> {
     let count = i32::from(division.count.get());
-    let rows = table.pool.rows(KEY_HASH, &[&table.table, &division.key, &count]).await?;
-    let hash: Option<String> = rows.first().map(|row| row.try_get(0)).transpose()?;
+    let records = division.records.to_string();
+    let rows = table.pool.rows(KEY_HASH, &[&table.table, &division.key, &count, &records]).await?;
+    let hash = rows.first().map(|row| row.try_get::<Option<String>>(0)).transpose()?.flatten();
     let id = quoted_name(slice::from_ref(table.column));
     let relation = quoted_name(table.names);
     // The pool would replace this placeholder even inside the key's quoted name.

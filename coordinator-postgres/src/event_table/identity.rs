@@ -12,29 +12,13 @@ use crate::pool::Pool;
 use crate::query::{PortableParam, Row};
 use crate::store_error::StoreError;
 
-/// A domain has the category of its base type.
-const IDENTIFY: &str = "select seen.id_sequence::oid::bigint, n.nspname::text, c.relname::text, \
-        (select t.typcategory::text from pg_catalog.pg_attribute as a \
-            join pg_catalog.pg_type as t on t.oid = a.atttypid \
-            where a.attrelid = c.oid and a.attname = $3::text and not a.attisdropped) \
+const IDENTIFY: &str = "select seen.id_sequence::oid::bigint, c.oid::bigint, n.nspname::text, \
+        c.relname::text \
     from {schema}.id_sequence($1, $2) as seen (id_sequence) \
     left join pg_catalog.pg_class as c on c.oid = pg_catalog.to_regclass($1) \
     left join pg_catalog.pg_namespace as n on n.oid = c.relnamespace";
-/// Lists a table's columns that have a sequence, by default or as an identity. This only reads the
-/// catalogs, so it needs no privilege on the table or its schema.
-const SEQUENCES: &str = "select a.attname::text, s.seqrelid::bigint from pg_catalog.pg_class as c \
-    join pg_catalog.pg_namespace as n on n.oid = c.relnamespace \
-    join pg_catalog.pg_attribute as a on a.attrelid = c.oid and not a.attisdropped \
-    join pg_catalog.pg_sequence as s on s.seqrelid in ( \
-        select d.refobjid from pg_catalog.pg_attrdef as def \
-            join pg_catalog.pg_depend as d on d.objid = def.oid \
-                and d.classid = 'pg_catalog.pg_attrdef'::regclass \
-                and d.refclassid = 'pg_catalog.pg_class'::regclass \
-            where def.adrelid = c.oid and def.adnum = a.attnum \
-        union all select d.objid from pg_catalog.pg_depend as d \
-            where d.classid = 'pg_catalog.pg_class'::regclass and d.refclassid = d.classid \
-                and d.refobjid = c.oid and d.refobjsubid = a.attnum and d.deptype = 'i') \
-    where n.nspname = $1::text and c.relname = $2::text and c.relkind in ('r', 'p')";
+const IS_OTHER: &str =
+    "select {schema}.is_other_source($1, $2, $3, $4::bigint::oid, $5::bigint::oid)";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The table that a loop reads, as the server names it.
@@ -46,21 +30,11 @@ pub struct TableIdentity {
     pub name: String,
     /// The ID column.
     pub column: String,
-    /// `None` if there is no key, or no such column.
-    pub partitioning: Option<Partitioning>,
-    /// The OID of the ID column's sequence.
-    pub(super) sequence: i64,
-}
-
-/// What decides a row's shard.
-#[derive(Debug, Clone)]
-pub enum Partitioning {
-    /// A column whose value is the hash.
-    IntegerKey(String),
-    /// A text or UUID column, whose text is hashed.
-    TextKey(String),
-    /// SQL that returns the hash.
-    Expression(String),
+    /// The SQL that divides the rows, unless a key does.
+    pub expression: Option<String>,
+    /// The OIDs of the table and of the ID column's sequence.
+    relation: i64,
+    sequence: i64,
 }
 
 pub(super) async fn identify(
@@ -68,43 +42,38 @@ pub(super) async fn identify(
     config: &BatchConfig,
 ) -> Result<TableIdentity, StoreError> {
     let Poller { pool, table, column, .. } = poller;
-    let key = config.key.clone().unwrap_or_default();
     loop {
         // While the table is locked, only the shared poll waits for it, and logs that.
         poller.wait_for(|state| (!state.consumers.names.is_empty()).then_some(())).await?;
-        let rows = rows(pool, IDENTIFY, &[table, column, &key]).await?;
+        let rows = rows(pool, IDENTIFY, &[table, column]).await?;
         // The names are null if the table was renamed during the statement.
         let Some(row) = rows.first() else { continue };
-        let (Some(schema), Some(name)) = (row.try_get(1)?, row.try_get(2)?) else { continue };
-        let partitioning = match row.try_get::<Option<String>>(3)?.as_deref() {
-            Some("N") => Some(Partitioning::IntegerKey(key)),
-            Some("S" | "U") => Some(Partitioning::TextKey(key)),
-            _ => config.expression.as_ref().map(|sql| Partitioning::Expression(sql.trim().into())),
-        };
-        let sequence = row.try_get(0)?;
-        return Ok(TableIdentity { schema, name, column: column.clone(), partitioning, sequence });
+        let (Some(schema), Some(name)) = (row.try_get(2)?, row.try_get(3)?) else { continue };
+        return Ok(TableIdentity {
+            schema,
+            name,
+            column: column.clone(),
+            expression: config.expression.clone(),
+            relation: row.try_get(1)?,
+            sequence: row.try_get(0)?,
+        });
     }
 }
 
-/// Returns whether a table exists, and draws its IDs from another sequence than `sequence`. If its ID
-/// column has been renamed, any of its columns may be that one.
-pub(super) async fn has_other_sequence(
+/// Returns whether the names of a schema, a table and an ID column lead to other rows than `own`.
+pub(super) async fn is_other_source(
     pool: Arc<Pool>,
     [schema, name, column]: [String; 3],
-    sequence: i64,
+    own: TableIdentity,
 ) -> Result<bool, String> {
     let read = async {
-        let mut found: Vec<(String, i64)> = Vec::new();
-        for row in rows(&pool, SEQUENCES, &[&schema, &name]).await? {
-            found.push((row.try_get(0)?, row.try_get(1)?));
-        }
-        Ok::<_, StoreError>(found)
+        let rows =
+            rows(&pool, IS_OTHER, &[&schema, &name, &column, &own.relation, &own.sequence]).await?;
+        let row =
+            rows.first().ok_or_else(|| StoreError::unavailable("the query returned no rows"))?;
+        Ok::<bool, StoreError>(row.try_get(0)?)
     };
-    let mut found = read.await.map_err(|error| with_causes(&error))?;
-    if found.iter().any(|(it, _)| *it == column) {
-        found.retain(|(it, _)| *it == column);
-    }
-    Ok(!found.is_empty() && found.iter().all(|(_, it)| *it != sequence))
+    read.await.map_err(|error| with_causes(&error))
 }
 
 /// Retries through an outage, which the table's poller logs.

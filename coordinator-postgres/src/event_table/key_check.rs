@@ -1,4 +1,5 @@
-//! Warns about a key column whose equal values can have different hashes.
+//! Warns about a key column whose equal values can have different hashes. A claim only accepts one if
+//! the keyspace already has positions for it (C12).
 
 use std::collections::BTreeSet;
 
@@ -7,17 +8,11 @@ use tracing::warn;
 
 use crate::pool::Pool;
 
-/// Whether the column is `citext`, even through domains, or has a nondeterministic collation.
 const COMPARES_LOOSELY: &str = "select pg_catalog.quote_ident(a.attname) \
     from pg_catalog.pg_attribute as a \
-    left join pg_catalog.pg_collation as c on c.oid = a.attcollation \
+    join pg_catalog.pg_collation as c on c.oid = a.attcollation \
     where a.attrelid = pg_catalog.to_regclass($1::text) and a.attname = $2::text \
-        and (not c.collisdeterministic or 'citext' in ( \
-            with recursive types (name, base) as ( \
-                select t.typname, t.typbasetype from pg_catalog.pg_type as t where t.oid = a.atttypid \
-                union select t.typname, t.typbasetype from pg_catalog.pg_type as t \
-                    join types on t.oid = types.base) \
-            select name from types where base = 0))";
+        and not c.collisdeterministic";
 
 /// The key columns of one table that have been checked.
 #[derive(Debug, Default)]
@@ -37,10 +32,10 @@ impl CheckedKeys {
             warn!(
                 table,
                 key,
-                "the key is `citext` or has a nondeterministic collation, so equal keys that are \
-                 spelled differently can go to different shards and be handled out of order; stop \
-                 the writers, let every shard catch up, and replace `key` with an `expression` \
-                 such as `get_byte(sha256(convert_to(lower({column}::text), 'UTF8')), 0)`"
+                "the key has a nondeterministic collation, so equal keys that are spelled \
+                 differently can go to different shards and be handled out of order; replace `key` \
+                 with an `expression` such as \
+                 `get_byte(sha256(convert_to(lower({column}::text), 'UTF8')), 0)`"
             );
         }
     }

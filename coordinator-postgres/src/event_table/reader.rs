@@ -10,16 +10,18 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::__private::excerpt;
 use coordinator_core::{Group, Key, Lease, ShardGuard, with_causes};
 use tokio::runtime::Handle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 use super::abandoned::AbandonedBatches;
 use super::batch::{Batch, Bound, Consumer};
 use super::hints::Division;
+use super::hold::Hold;
 use super::identity::{self, TableIdentity};
 use super::lag::LagProbe;
 use super::poller::{CheckpointId, Obstacle, Poller, State};
+use super::records::records_keyspace;
 use super::retries::{Claim, FailedBatch, Retries};
 use super::sleep::Sleep;
 use super::{BatchConfig, BatchError, EventTable};
@@ -87,7 +89,8 @@ impl ShardReader {
             keyspace: keyspace_id(group, guard.keyspace()),
             shard: guard.shard().get().into(),
         });
-        let division = config.division(count).map(|it| poller.request_hints(it));
+        let records = keyspace_id(group, &records_keyspace(guard.keyspace()));
+        let division = config.division(count, records).map(|it| poller.request_hints(it));
         let sleep = Mutex::new(Sleep::new(config.max_sleep));
         let abandoned = AbandonedBatches::new(config.idle_timeout);
         let consumer = Arc::new(Consumer {
@@ -96,6 +99,8 @@ impl ShardReader {
             config,
             guard,
             count,
+            records,
+            hold: Hold::default(),
             saved: Mutex::new(None),
             claim: Mutex::new(None),
         });
@@ -141,7 +146,7 @@ impl ShardReader {
         Ok(())
     }
 
-    /// Ends the shard's abandoned batches, and then looks up the table and its key. Call this before
+    /// Ends the shard's abandoned batches, and then looks up the table. Call this before
     /// [`Self::next`]. Both wait in a task.
     pub fn identify(self: &Arc<Self>) -> Precompiled<'_, Result<TableIdentity, BatchError>> {
         Precompiled::new(async move {
@@ -157,14 +162,13 @@ impl ShardReader {
         })
     }
 
-    /// Returns whether the names of a schema, a table and an ID column lead to another sequence than
-    /// that of `own`.
-    pub fn has_other_sequence(
+    /// Returns whether the names of a schema, a table and an ID column lead to other rows than `own`.
+    pub fn is_other_source(
         &self,
         names: [String; 3],
         own: &TableIdentity,
     ) -> Precompiled<'static, Result<bool, String>> {
-        let lookup = identity::has_other_sequence(self.poller.pool.clone(), names, own.sequence);
+        let lookup = identity::is_other_source(self.poller.pool.clone(), names, own.clone());
         let task = AbortOnDropHandle::new(self.runtime.spawn(lookup));
         Precompiled::new(async move { task.await.map_err(|error| error.to_string())? })
     }
@@ -234,6 +238,9 @@ impl ShardReader {
         if is_first && let Some(division) = &self.division {
             self.poller.check_key(&division.key).await;
         }
+        if let Some(pause) = self.consumer.hold.pause() {
+            sleep(pause).await;
+        }
         let asked_at = Instant::now();
         let check = |state: &State| self.bound(state, asked_at, saved).transpose();
         let bound = self.poller.wait_for(check).await;
@@ -257,8 +264,9 @@ impl ShardReader {
 
     /// Warns of a loop that keeps rolling back without failing, which nothing else would log.
     fn record_batch(&self, position: Option<i64>) {
+        let is_held = self.consumer.hold.pause().is_some();
         let mut progress = self.progress.lock();
-        let unchanged = progress.filter(|last| last.position == position);
+        let unchanged = progress.filter(|last| last.position == position && !is_held);
         let repeats = unchanged.map_or(0, |last| last.repeats.saturating_add(1));
         *progress = Some(Progress { position, repeats });
         if repeats >= WARN_AFTER_REPEATS && repeats.is_power_of_two() {

@@ -98,7 +98,7 @@ pub(crate) async fn the_table_consumers_resume<S: Store>(store: &S, backend: &Ba
     let applied = in_time(consumers::consume_table(&url, database, name, expected.len())).await;
     assert_eq!(applied.expect("a consumer failed"), expected);
 
-    // A consumer logs an error if it describes the same key differently.
+    // The records keep their keys, which 0.1.7 compares after a rollback.
     let renamed = recorded.iter().map(|it| it.replace("\tapp\t", &format!("\t{name}\t")));
     assert_eq!(source_records(backend).await, renamed.collect::<Vec<_>>());
 }

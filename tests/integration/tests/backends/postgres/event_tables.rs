@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use tokio_postgres::{Client, Error};
 
 use crate::postgres::store::Store;
+use crate::postgres::table_batches::mutants;
 use crate::postgres::waits::{LONG, until, until_rows};
 
 const TABLE: &str = "create table {schema}.events (id bigserial primary key)";
@@ -19,6 +20,7 @@ const DRAW: &str = "select nextval('{schema}.events_id_seq')";
 /// Creates Coordinator's schema, and a table in it.
 async fn set_up(store: &Store, table: &str) -> EventTable {
     let backend = PostgresBackend::connect(store.config()).await.expect("cannot connect");
+    mutants::plant(store).await;
     store.run(table).await;
     backend.event_table(store.sql("{schema}.events"), "id")
 }
@@ -136,7 +138,7 @@ async fn safe_id_cannot_share_a_snapshot_with_the_read() {
 
 /// C3, C5.
 #[tokio::test]
-async fn an_open_writer_holds_back_later_rows_and_is_named() {
+pub(super) async fn an_open_writer_holds_back_later_rows_and_is_named() {
     let mut warnings = Warnings::listen();
     let Some(store) = Store::shared().await else {
         return;
@@ -229,7 +231,7 @@ async fn any_column_that_a_plain_sequence_fills_is_accepted() {
 
 /// C4.
 #[tokio::test]
-async fn a_table_that_cannot_be_read_safely_is_refused() {
+pub(super) async fn a_table_that_cannot_be_read_safely_is_refused() {
     let Some(store) = Store::shared().await else {
         return;
     };

@@ -1,9 +1,15 @@
 //! Consuming an application's table with `OwnedShard::batches`.
 
 mod abandoned;
+mod changes;
+mod divisions;
 mod expressions;
 mod failures;
+mod fleet;
 mod keys;
+mod ledger;
+pub(super) mod mutants;
+mod operators;
 mod owns;
 mod sources;
 mod stuck;
@@ -44,6 +50,7 @@ impl Consumer {
 
     async fn start(store: Store, count: u16, table: &str) -> Self {
         let backend = PostgresBackend::connect(store.config()).await.expect("cannot connect");
+        mutants::plant(&store).await;
         store.run(table).await;
         let events = backend.event_table(store.sql("{schema}.events"), "id");
         let node = Node::builder("bank").ttl(LONG_TTL).backend(backend.clone()).start().await;

@@ -19,8 +19,10 @@ const TABLE: &str = "create domain {schema}.code as smallint; \
 /// Checks that each shard receives exactly the rows for which `expected` gives its number.
 async fn assert_divided(consumer: &Consumer, config: BatchConfig, expected: &str) {
     let mut session = consumer.session("").await;
-    for (number, shard) in consumer.shards.iter().enumerate() {
+    for number in 0..consumer.shards.len() {
         consumer.save(number, "0").await;
+    }
+    for (number, shard) in consumer.shards.iter().enumerate() {
         let mut batches = shard.batches(&consumer.events, config.clone()).unwrap();
         let rows =
             format!("select id from {{schema}}.events where coalesce({expected}, 0) = {number}");
@@ -32,7 +34,7 @@ async fn assert_divided(consumer: &Consumer, config: BatchConfig, expected: &str
 
 /// C6: these are the expressions that the manual of 0.1.5 taught.
 #[tokio::test]
-async fn keys_belong_to_the_same_shards_as_for_a_hand_written_reader() {
+pub(super) async fn keys_belong_to_the_same_shards_as_for_a_hand_written_reader() {
     let Some(store) = Store::shared().await else {
         return;
     };
@@ -104,31 +106,39 @@ async fn unusable_settings_are_explained() {
     }
 }
 
+/// C12.
 #[tokio::test]
-async fn a_key_whose_equal_values_hash_differently_is_reported_once() {
+async fn equal_keys_belong_to_one_shard_however_they_are_spelled() {
     let mut warnings = Warnings::listen();
     let Some(server) = Postgres::start(&[]).await.unwrap() else {
         return;
     };
     let table = "create extension citext; create domain email as citext; \
         create collation loose (provider = icu, locale = 'und-u-ks-level2', deterministic = false); \
-        create table {schema}.events (id bigserial, plain text, login citext, email email, \
+        create table {schema}.events (id bigserial, login citext, email email, \
             \"Name\" text collate loose); \
-        insert into {schema}.events (login) values ('ann'), ('Ann'), ('ANN'), ('aNN')";
+        insert into {schema}.events (login, email, \"Name\") \
+            select it, it, it from unnest(array['ann', 'Ann', 'ANN', 'aNN']) as it";
     let consumer = Consumer::start(Store::of(Schema::at(server.url())).await, 2, table).await;
-    for key in ["plain", "login", "email", "Name"] {
-        for shard in &consumer.shards {
-            drop(next(&mut shard.batches(&consumer.events, key).unwrap()).await.unwrap());
-        }
-    }
-    let schema = consumer.store.schema.name();
-    for (column, count) in [("plain", 0), ("login", 1), ("email", 1), ("\"Name\"", 1)] {
-        assert_eq!(warnings.count(&[schema, &format!("lower({column}::text)")]), count, "{column}");
-    }
+    let mut session = consumer.session("").await;
+    let mut by_name = async |shard: usize| {
+        let mut batches = consumer.shards[shard].batches(&consumer.events, "Name").unwrap();
+        consume(&mut batches, &mut session).await
+    };
+    let refusal = by_name(0).await.unwrap_err().to_string();
+    assert!(refusal.contains("nondeterministic collation"), "{refusal}");
 
-    let advice = warnings.until(&[schema, "lower(login"], LONG).await;
-    let config = BatchConfig::new().expression(advice.rsplit('`').nth(1).unwrap());
-    assert_divided(&consumer, config, "get_byte(sha256('ann'), 0) % 2").await;
+    // A consumer that is already under way keeps working.
+    consumer.save(1, "4").await;
+    by_name(0).await.unwrap();
+    warnings.until(&[consumer.store.schema.name(), "nondeterministic collation"], LONG).await;
+
+    let advised = BatchConfig::new().expression(refusal.rsplit('`').nth(1).unwrap());
+    for config in [advised, "login".into(), "email".into()] {
+        assert_divided(&consumer, config, "get_byte(sha256('ann'), 0) % 2").await;
+    }
+    consumer.save(0, "0").await;
+    assert_fails(by_name(0).await, "nondeterministic collation");
 }
 
 #[tokio::test]

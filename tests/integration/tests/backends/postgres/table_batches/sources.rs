@@ -1,18 +1,14 @@
-//! C10: deploys that change a keyspace's table or key.
+//! C10: deploys that change a keyspace's table.
 
 use coordinator_core::Position;
-use coordinator_harness::{Postgres, Schema, Warnings};
+use coordinator_harness::{Postgres, Schema};
 use coordinator_integration::postgres::client;
-use coordinator_node::{
-    Node, Operator, OwnedShard, Placement, ShardConfig, Shards, StartPositions, Topic,
-};
+use coordinator_node::{StartPositions, Topic};
 use coordinator_postgres::{BatchConfig, BatchError, PostgresBackend};
-use tokio::time::timeout;
 
+use super::fleet::{Fleet, Process};
 use super::{assert_fails, consume};
-use crate::postgres::emptied::{dump, load};
-use crate::postgres::store::{Store, quarantine};
-use crate::postgres::waits::{LONG, LONG_TTL};
+use crate::postgres::store::Store;
 
 const TABLES: &str = "create table {schema}.events \
         (id bigserial primary key, account int default 0, tenant int default 0); \
@@ -21,31 +17,11 @@ const TABLES: &str = "create table {schema}.events \
     insert into {schema}.refunds select from generate_series(1, 5)";
 const INSERT: &str = "insert into {schema}.events default values";
 
-/// A keyspace that is named after its schema, so that a test can find its own log lines.
-struct Fleet {
-    store: Store,
-    count: u16,
-}
-
-/// A process that owns every shard.
-struct Process {
-    shards: Vec<OwnedShard>,
-    serving: Shards,
-    node: Node,
-    backend: PostgresBackend,
-}
-
-impl Process {
-    async fn stop(self) {
-        drop((self.shards, self.serving));
-        self.node.shutdown().await.expect("a clean shutdown");
-    }
-}
-
 impl Fleet {
     /// Starts with two shards, of which shard 0 has consumed the three rows of `events`.
     async fn on(store: Store) -> Self {
         PostgresBackend::connect(store.config()).await.expect("cannot connect");
+        super::mutants::plant(&store).await;
         store.run(TABLES).await;
         let fleet = Self { store, count: 2 };
         assert_eq!(fleet.deploy("events", "account").await.expect("a first start"), [1, 2, 3]);
@@ -56,31 +32,7 @@ impl Fleet {
         Some(Self::on(Store::shared().await?).await)
     }
 
-    fn keyspace(&self) -> &str {
-        self.store.schema.name()
-    }
-
-    fn url(&self) -> String {
-        let url = self.store.schema.url();
-        let separator = if url.contains('?') { '&' } else { '?' };
-        format!("{url}{separator}schema={}&spill=always", self.keyspace())
-    }
-
-    async fn start(&self) -> Process {
-        let node = Node::builder("bank").ttl(LONG_TTL).url(self.url()).start().await;
-        let node = node.expect("a node");
-        let backend = node.postgres().expect("a Postgres URL").clone();
-        let serving = node.shards(ShardConfig::new(self.keyspace().to_owned(), self.count)).await;
-        let mut serving = serving.expect("a keyspace");
-        let mut shards = Vec::new();
-        for _ in 0..self.count {
-            shards.push(timeout(LONG, serving.next()).await.ok().flatten().expect("a shard"));
-        }
-        shards.sort_by_key(OwnedShard::id);
-        Process { shards, serving, node, backend }
-    }
-
-    async fn batch(
+    pub(super) async fn batch(
         &self,
         process: &Process,
         shard: usize,
@@ -110,13 +62,6 @@ impl Fleet {
         config: impl Into<BatchConfig>,
     ) -> Result<Vec<i64>, BatchError> {
         self.deploy_by((table, "id"), config).await
-    }
-
-    async fn operate<T>(&self, action: impl AsyncFnOnce(Placement) -> T) -> T {
-        let backend = PostgresBackend::connect(self.store.config()).await.expect("cannot connect");
-        let operator = Node::builder("bank").backend(backend).operator().await;
-        let operator: Operator = operator.expect("an operator");
-        action(operator.placement()).await
     }
 }
 
@@ -194,8 +139,12 @@ async fn a_rename_or_a_rebuild_needs_no_step() {
              create view {schema}.events as table {schema}.journal",
             "journal",
         ),
-        // A successor that continues the sequence, while the old table still exists.
-        ("create table {schema}.journal (like {schema}.events including defaults)", "journal"),
+        (
+            "create table {schema}.journal (like {schema}.events including defaults) \
+                partition by range (id); \
+             alter table {schema}.journal attach partition {schema}.events for values from (1) to (9)",
+            "journal",
+        ),
         (
             "alter table {schema}.events rename to old; \
              create table {schema}.events (id bigint generated always as identity (start 4), account int)",
@@ -213,11 +162,7 @@ async fn a_rename_or_a_rebuild_needs_no_step() {
 async fn a_dump_and_restore_needs_no_step_and_keeps_the_record() {
     let Some(server) = Postgres::start(&[]).await.unwrap() else { return };
     let fleet = Fleet::on(Store::of(Schema::at(server.url())).await).await;
-    let script = dump(&fleet.store, &["--inserts"]);
-    fleet.store.run("drop schema {schema} cascade").await;
-    load(&fleet.store, &script).await;
-    quarantine(&fleet.store.locks().await).await;
-    fleet.store.run("update {schema}.identity set since = since - interval '1 minute'").await;
+    fleet.dump_and_restore().await;
     fleet.store.run(INSERT).await;
     assert_fails(fleet.deploy("refunds", "account").await, "has positions in");
     assert_eq!(fleet.deploy("events", "account").await.unwrap(), [4]);
@@ -239,41 +184,12 @@ async fn a_resize_keeps_the_record_unless_it_replaces_the_positions() {
 }
 
 #[tokio::test]
-async fn another_key_is_logged_once_and_consumed() {
-    let warnings = Warnings::listen();
+pub(super) async fn a_table_that_shares_the_sequence_is_refused() {
     let Some(fleet) = Fleet::new().await else { return };
-    let errors = |part| warnings.count(&[fleet.keyspace(), "were divided", part]);
-    fleet.store.run(INSERT).await;
-    assert_fails(fleet.deploy("events", "tenannt").await, "does not exist");
-    assert_eq!(errors(""), 0);
-
-    let process = fleet.start().await;
-    let batch = |shard| fleet.batch(&process, shard, ("events", "id"), "tenant");
-    let (first, second) = tokio::join!(batch(0), batch(1));
-    assert_eq!((first.unwrap(), second.unwrap()), (vec![4], vec![]));
-    // An older process may record its key again during a rolling deploy.
-    let record = "update {schema}.checkpoint set position = replace(position, 'tenant', 'account')";
-    fleet
-        .store
-        .run(&format!("{record} where keyspace like 'coordinator:source:%'; {INSERT}"))
-        .await;
-    batch(0).await.unwrap();
-    process.stop().await;
-    assert_eq!(errors("integer key `account`, and are now divided by integer key `tenant`"), 1);
-
-    let long = format!("0 /* {} */", "é".repeat(40_000));
-    for (change, config, expected) in [
-        ("alter table {schema}.events alter tenant type bigint", "tenant".into(), 1),
-        ("alter table {schema}.events alter tenant type text", "tenant".into(), 2),
-        ("alter table {schema}.events alter tenant type varchar(9)", "tenant".into(), 2),
-        ("", BatchConfig::new().expression("account"), 3),
-        // This fails if it runs the recorded expression.
-        ("alter table {schema}.events drop account", BatchConfig::new().expression(&long), 4),
-        ("", BatchConfig::new().expression(&long).limit(5), 4),
-    ] {
-        fleet.store.run(&format!("{change}; {INSERT}")).await;
-        fleet.deploy("events", config).await.unwrap();
-        assert_eq!(errors(""), expected, "{change}");
-    }
-    assert_eq!(errors("integer key `tenant`, and are now divided by text key `tenant`"), 1);
+    let copy = "create table {schema}.returns (like {schema}.events including all); \
+        insert into {schema}.returns default values";
+    fleet.store.run(copy).await;
+    assert_fails(fleet.deploy("returns", "account").await, "forget-source");
+    fleet.operate(async |it| it.forget_source(fleet.keyspace()).await).await.unwrap();
+    assert_eq!(fleet.deploy("returns", "account").await.unwrap(), [4]);
 }

@@ -119,7 +119,7 @@ async fn a_reset_sequence_stops_the_shard_until_its_position_is_reset() {
 
 /// C6.
 #[tokio::test]
-async fn a_bound_from_before_a_reset_is_refused() {
+pub(super) async fn a_bound_from_before_a_reset_is_refused() {
     let Some(consumer) = Consumer::with_rows(5).await else {
         return;
     };
@@ -157,7 +157,7 @@ async fn a_sequence_can_be_restarted_at_a_higher_value() {
 
 /// C6, C7.
 #[tokio::test]
-async fn a_role_that_may_not_see_every_row_is_refused() {
+pub(super) async fn a_role_that_may_not_see_every_row_is_refused() {
     let Some(mut consumer) = Consumer::with_rows(2).await else {
         return;
     };

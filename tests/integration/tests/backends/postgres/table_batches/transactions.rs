@@ -35,7 +35,7 @@ async fn a_batch_that_rolls_back_comes_again_without_a_new_row() {
 
 /// C8: the writes for the first events would otherwise be committed, and then repeated.
 #[tokio::test]
-async fn a_handler_can_neither_commit_nor_lose_its_batch() {
+pub(super) async fn a_handler_can_neither_commit_nor_lose_its_batch() {
     let Some(consumer) = Consumer::with_rows(3).await else {
         return;
     };

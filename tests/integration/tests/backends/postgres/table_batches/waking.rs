@@ -30,13 +30,12 @@ const COUNT_POLLS: &str = "create sequence {schema}.polls; \
     create or replace function {schema}.consumer_problem(relation regclass) returns text \
     language sql as $$ select nextval('{schema}.polls'); select null::text $$";
 
-/// Makes `key_hash` return `hash`, except in the sessions that claim.
+/// Makes the hints use `hash` instead of the key.
 fn mislead_hints(hash: &str) -> String {
     format!(
-        "{TABLE}; create or replace function {{schema}}.key_hash( \
+        "{TABLE}; create or replace function {{schema}}.hint_hash(records_id uuid, \
             relation regclass, key_column text, shard_count integer) returns text language sql \
-        as $$ select case current_setting('test.claims', true) \
-            when 'on' then key_column else '{hash}' end $$"
+        as $$ select '{hash}' $$"
     )
 }
 
@@ -66,7 +65,7 @@ impl Loops {
         let mut claims = Vec::new();
         for shard in &consumer.shards {
             let mut batches = shard.batches(&consumer.events, config.clone()).expect("a loop");
-            let mut session = consumer.session("set test.claims = 'on'").await;
+            let mut session = consumer.session("").await;
             let (report, claimed) = mpsc::unbounded_channel();
             claims.push(claimed);
             let rolls_back = rolls_back.clone();
@@ -151,7 +150,7 @@ async fn poll_through(consumer: &mut Consumer, config: PostgresConfig) {
 }
 
 #[tokio::test]
-async fn each_row_costs_one_claim_whatever_its_key() {
+pub(super) async fn each_row_costs_one_claim_whatever_its_key() {
     let text_hash = "(select sum(get_byte(sha256(convert_to(\"The %name\", 'UTF8')), n) \
         * 256::numeric ^ n) from generate_series(0, 3) as n)";
     for (key, count, hash) in
@@ -169,6 +168,26 @@ async fn each_row_costs_one_claim_whatever_its_key() {
             let shard: i32 = loops.consumer.store.scalar(&insert).await;
             loops.assert_claims(shard.try_into().unwrap(), &[id]).await;
         }
+    }
+}
+
+/// C12.
+#[tokio::test]
+async fn hints_ignore_the_case_of_a_citext_key() {
+    let Some(server) = Postgres::start(&[]).await.unwrap() else {
+        return;
+    };
+    let table =
+        format!("create extension citext; {TABLE}; alter table {{schema}}.events add login citext");
+    let consumer = Consumer::start(Store::of(Schema::at(server.url())).await, 4, &table).await;
+    let mut loops = Loops::start(consumer, sleepy("login")).await;
+    for (id, login) in (2..).zip(["Ann", "ANN", "Bob", "bOB", "Eve"]) {
+        let insert = format!(
+            "insert into {{schema}}.events (login) values ('{login}') \
+             returning get_byte(sha256(lower('{login}')::bytea), 0) % 4"
+        );
+        let shard: i32 = loops.consumer.store.scalar(&insert).await;
+        loops.assert_claims(shard.try_into().unwrap(), &[id]).await;
     }
 }
 

@@ -1,0 +1,171 @@
+-- What a table's shards record beside their positions, and the witness that shows whether a position
+-- still belongs to the table (C13).
+--
+-- Shard N's record is checkpoint N of the keyspace `coordinator:table:HASH`, so that exports carry it
+-- and operators can clear it. It is empty, or the division's kind, a space and a JSON object:
+--
+--   division   how the rows are divided, as in `divisions.sql`
+--   home       the result of `batch_home`
+--   storage    the OID and file of the ID column's sequence
+--   id, row    the shard's last row and its `row_witness`, which is null if the handler deleted it
+
+-- Returns the name of the keyspace that holds the records, as `event_table/records.rs` does.
+create or replace function {schema}.batch_records_name(its_keyspace text)
+returns text language sql stable as $$
+    select 'coordinator:table:' || left(encode(sha256(convert_to(its_keyspace, 'UTF8')), 'hex'), 32)
+$$;
+
+-- Returns that keyspace's ID. The hash is slow in SQL, so clients pass the ID if they can.
+create or replace function {schema}.batch_records_id(the_key text)
+returns uuid language plpgsql stable as $$
+declare
+    separator constant bytea := decode('00', 'hex');
+    name constant bytea := 'keyspace'::bytea || separator || convert_to(
+        split_part(the_key, '/', 1) || '/keyspace/'
+            || {schema}.batch_records_name(({schema}.shard_of_key(the_key)).its_keyspace), 'UTF8');
+begin
+    return case when octet_length(name) <= 240 then {schema}.xxh3_middle(name)
+        else {schema}.xxh3_long(name) end;
+end $$;
+
+-- Returns null for an empty record.
+create or replace function {schema}.parse_batch_record(stored text)
+returns jsonb language sql immutable as $$
+    select substr(nullif(stored, ''), strpos(stored, ' ') + 1)::jsonb
+$$;
+
+create or replace function {schema}.read_batch_record(records_id uuid, its_shard integer)
+returns jsonb language plpgsql stable as $$
+begin
+    return (select {schema}.parse_batch_record(c.position) from {schema}.checkpoint as c
+        where c.keyspace_id = records_id and c.shard = its_shard);
+end $$;
+
+-- The caller has locked the shard's own checkpoint.
+create or replace function {schema}.write_batch_record(
+    the_key text, records_id uuid, the_shard integer, new_record jsonb
+)
+returns void language plpgsql volatile as $$
+declare
+    stored constant text := (new_record -> 'division' ->> 'kind') || ' ' || new_record::text;
+begin
+    update {schema}.checkpoint as c set position = stored
+        where c.keyspace_id = records_id and c.shard = the_shard;
+    if not found then
+        insert into {schema}.checkpoint (keyspace_id, shard, group_name, keyspace, fence, position)
+            select records_id, the_shard, at.its_group, {schema}.batch_records_name(at.its_keyspace),
+                1, stored
+            from {schema}.shard_of_key(the_key) as at
+            on conflict (keyspace_id, shard) do update set position = excluded.position;
+    end if;
+end $$;
+
+-- Writes the record that the claim has prepared, if there is one. The witness is read now, because
+-- the handler may have changed or deleted that row.
+create or replace function {schema}.save_batch_record(the_key text)
+returns void language plpgsql volatile as $$
+declare
+    prepared constant jsonb := nullif(pg_catalog.current_setting('coordinator.record', true), '');
+    relation constant regclass := (prepared ->> 'table')::oid;
+    new_record jsonb := prepared -> 'record';
+begin
+    if prepared is null then
+        return;
+    end if;
+    -- The handler may have switched to a role that can't see the row.
+    if prepared ->> 'last' is not null and pg_catalog.has_table_privilege(relation, 'select')
+        and not pg_catalog.row_security_active(relation)
+    then
+        new_record := new_record || jsonb_build_object('id', prepared -> 'last', 'row',
+            {schema}.row_witness(relation, prepared ->> 'column', (prepared ->> 'last')::bigint));
+    end if;
+    perform {schema}.write_batch_record(
+        the_key, (prepared ->> 'records')::uuid, (prepared ->> 'shard')::integer, new_record);
+end $$;
+
+-- Returns a value that changes when a dump is restored, which invalidates the recorded OIDs.
+create or replace function {schema}.batch_home()
+returns text language sql volatile as $$
+    select (pg_catalog.pg_control_system()).system_identifier || '/'
+        || '{schema}.checkpoint'::pg_catalog.regclass::oid
+$$;
+
+-- Returns the hash of each of a row's first columns by name, or null if there is no such row. It omits
+-- null and false, which applications replace to mark a row as handled.
+create or replace function {schema}.row_witness(relation regclass, the_column text, the_id bigint)
+returns jsonb language plpgsql volatile
+set timezone = 'UTC' set datestyle = 'ISO' set intervalstyle = 'postgres' set bytea_output = 'hex'
+set extra_float_digits = 1 set lc_monetary = 'C' as $$
+declare
+    max_columns constant integer := 32;
+    hashes constant text := array_to_string(array(
+        select format('%1$L, hashtext(nullif(%1$I::text collate "C", ''false''))', a.attname)
+        from pg_catalog.pg_attribute as a
+        where a.attrelid = relation and a.attnum > 0 and not a.attisdropped
+        order by a.attnum limit max_columns), ', ');
+    witness jsonb;
+begin
+    execute format('select jsonb_build_object(%s) from %s where %I = $1', hashes, relation, the_column)
+        into witness using the_id;
+    return jsonb_strip_nulls(witness);
+end $$;
+
+-- Raises `CO005` if a row that was handled before the sequence changed is now another row (C13).
+--
+-- Unless each shard has its own table, this also compares the other shards' rows, because this shard
+-- may have had none. A missing row proves nothing, because handled rows may be deleted.
+create or replace function {schema}.check_witnesses(
+    the_key text, records_id uuid, relation regclass, the_column text, shard_count integer,
+    new_record jsonb
+)
+returns void language plpgsql volatile as $$
+declare
+    max_witnesses constant integer := 16;
+    its_shard constant integer := ({schema}.shard_of_key(the_key)).its_shard;
+    seen jsonb;
+    witness jsonb;
+begin
+    for seen in
+        select one from {schema}.batch_positions(the_key, shard_count) as p,
+            {schema}.read_batch_record(records_id, p.shard) as one
+        where one -> 'home' = new_record -> 'home' and one -> 'storage' <> new_record -> 'storage'
+            and (one ->> 'id')::bigint <= p.passed
+            and (p.shard = its_shard
+                or 'own' not in (one -> 'division' ->> 'kind', new_record -> 'division' ->> 'kind'))
+        order by p.shard <> its_shard, p.shard limit max_witnesses
+    loop
+        witness := {schema}.row_witness(relation, the_column, (seen ->> 'id')::bigint);
+        continue when witness is null;
+        if seen ->> 'row' is null or exists (
+            select from jsonb_each(witness) as now where seen -> 'row' -> now.key <> now.value)
+        then
+            perform {schema}.refuse_batch('CO005', format('its sequence was restarted or replaced, '
+                'and row %s is not the row that was handled, so new rows would be skipped; to start '
+                'from the beginning, run `%s`; if the positions are still right, run `%s`',
+                seen ->> 'id', {schema}.checkpoint_command('reset --live', '--all ', the_key),
+                {schema}.checkpoint_command('forget-source', '', the_key)));
+        end if;
+    end loop;
+end $$;
+
+-- Lists every shard of a keyspace. One without a position has passed the lowest possible ID.
+create or replace function {schema}.batch_positions(the_key text, shard_count integer)
+returns table (shard integer, passed bigint, saved_at timestamptz) language sql stable as $$
+    select s, case when c.position ~ '^-?[0-9]{1,19}$' then c.position::bigint
+        else -9223372036854775808 end, c.saved_at
+    from generate_series(0, shard_count - 1) as s
+    left join {schema}.checkpoint as c on c.shard = s and c.keyspace_id = (
+        select a.id from {schema}.assignment as a, {schema}.shard_of_key(the_key) as at
+        where a.group_name = at.its_group and a.keyspace = at.its_keyspace)
+$$;
+
+-- Returns a `coordinator checkpoint` command for a shard's keyspace, whose name follows `flag`.
+create or replace function {schema}.checkpoint_command(action text, flag text, the_key text)
+returns text language sql stable as $$
+    select 'coordinator checkpoint ' || action || string_agg(word.prefix || case
+        when word.name ~ '^[A-Za-z0-9_./:,-]+$' then word.name
+        else '''' || replace(word.name, '''', '''"''"''') || '''' end, '')
+    from {schema}.shard_of_key(the_key) as at,
+        lateral (values (' --group ', at.its_group), (' ' || flag, at.its_keyspace))
+            as word (prefix, name)
+$$;

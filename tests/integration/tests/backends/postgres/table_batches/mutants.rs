@@ -1,0 +1,235 @@
+//! Proves that the tests notice a broken rule, by planting bugs in the SQL of their schemas. The
+//! simulator has no tables, so these are the mutants of the rules for reading one.
+
+use std::cell::Cell;
+use std::panic::catch_unwind;
+
+use coordinator_harness::fresh_schema;
+
+use super::{changes, divisions, keys, sources, tables, transactions, waking};
+use crate::postgres::event_tables;
+use crate::postgres::store::Store;
+
+/// A replacement in one SQL function, and a test that must then fail.
+#[derive(Clone, Copy)]
+struct Mutant {
+    /// `xtask` looks for this field.
+    rule: &'static str,
+    function: &'static str,
+    find: &'static str,
+    replace: &'static str,
+    caught_by: fn(),
+}
+
+thread_local! {
+    static MUTANT: Cell<Option<Mutant>> = const { Cell::new(None) };
+    static IS_PLANTED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Edits a newly installed schema, if this thread's test runs for a mutant.
+pub(crate) async fn plant(store: &Store) {
+    let Some(Mutant { function, find, replace, .. }) = MUTANT.get() else { return };
+    let query = format!("select pg_get_functiondef('{{schema}}.{function}'::regproc)");
+    let definition: String = store.scalar(&query).await;
+    assert_eq!(definition.matches(find).count(), 1, "`{find}` must occur once in {function}");
+    store.run(&definition.replace(find, replace)).await;
+    IS_PLANTED.set(true);
+}
+
+fn assert_caught(mutant: Mutant) {
+    if fresh_schema().is_none() {
+        return;
+    }
+    MUTANT.set(Some(mutant));
+    let outcome = catch_unwind(mutant.caught_by);
+    MUTANT.set(None);
+    assert!(IS_PLANTED.take(), "the mutant of {} was not planted", mutant.rule);
+    assert!(outcome.is_err(), "the mutant of {} survived", mutant.rule);
+}
+
+#[test]
+fn ignoring_open_writers_is_caught() {
+    assert_caught(Mutant {
+        rule: "C3",
+        function: "observe_table",
+        find: "if candidate is null or",
+        replace: "writers := '{}'; if true or",
+        caught_by: event_tables::an_open_writer_holds_back_later_rows_and_is_named,
+    });
+}
+
+#[test]
+fn accepting_a_sequence_that_caches_is_caught() {
+    assert_caught(Mutant {
+        rule: "C4",
+        function: "sequence_problem",
+        find: "s.seqcache > 1",
+        replace: "false",
+        caught_by: event_tables::a_table_that_cannot_be_read_safely_is_refused,
+    });
+}
+
+#[test]
+fn accepting_a_bound_from_before_a_reset_is_caught() {
+    assert_caught(Mutant {
+        rule: "C6",
+        function: "table_generation",
+        find: "pg_catalog.pg_relation_filenode(id_sequence)",
+        replace: "0",
+        caught_by: tables::a_bound_from_before_a_reset_is_refused,
+    });
+}
+
+#[test]
+fn leaving_a_null_key_without_a_shard_is_caught() {
+    assert_caught(Mutant {
+        rule: "C6",
+        function: "shard_filter",
+        find: "%2$s, 0)",
+        replace: "%2$s, -1)",
+        caught_by: keys::keys_belong_to_the_same_shards_as_for_a_hand_written_reader,
+    });
+}
+
+#[test]
+fn polling_under_row_level_security_is_caught() {
+    assert_caught(Mutant {
+        rule: "C7",
+        function: "consumer_problem",
+        find: "pg_catalog.row_security_active(relation)",
+        replace: "false",
+        caught_by: tables::a_role_that_may_not_see_every_row_is_refused,
+    });
+}
+
+#[test]
+fn committing_without_the_position_is_caught() {
+    assert_caught(Mutant {
+        rule: "C8",
+        function: "claim_next_batch",
+        find: "with hold",
+        replace: "without hold",
+        caught_by: transactions::a_handler_can_neither_commit_nor_lose_its_batch,
+    });
+}
+
+#[test]
+fn accepting_another_table_is_caught() {
+    assert_caught(Mutant {
+        rule: "C10",
+        function: "is_other_source",
+        find: "recorded <> relation",
+        replace: "false",
+        caught_by: sources::a_table_that_shares_the_sequence_is_refused,
+    });
+}
+
+#[test]
+fn waking_every_shard_is_caught() {
+    assert_caught(Mutant {
+        rule: "C11",
+        function: "hint_hash",
+        find: "where not exists",
+        replace: "where false and not exists",
+        caught_by: waking::each_row_costs_one_claim_whatever_its_key,
+    });
+}
+
+#[test]
+fn using_a_new_key_at_once_is_caught() {
+    assert_caught(Mutant {
+        rule: "C12",
+        function: "are_shards_level",
+        find: "between_id is null",
+        replace: "true",
+        caught_by: divisions::another_key_or_key_type_needs_no_step,
+    });
+}
+
+#[test]
+fn switching_past_an_open_batch_is_caught() {
+    assert_caught(Mutant {
+        rule: "C12",
+        function: "switch_division",
+        find: "raise lock_not_available",
+        replace: "null",
+        caught_by: divisions::a_switch_waits_for_open_batches,
+    });
+}
+
+#[test]
+fn ignoring_the_key_of_the_last_release_is_caught() {
+    assert_caught(Mutant {
+        rule: "C12",
+        function: "source_division",
+        find: "E'\\ttable\\t'",
+        replace: "'none'",
+        caught_by: divisions::an_upgrade_can_change_the_key_in_the_same_deploy,
+    });
+}
+
+#[test]
+fn waiting_for_a_stuck_shard_is_caught() {
+    assert_caught(Mutant {
+        rule: "C12",
+        function: "limit_catch_up",
+        find: "30 seconds",
+        replace: "30 days",
+        caught_by: divisions::the_furthest_shard_waits_only_while_the_others_keep_saving,
+    });
+}
+
+#[test]
+fn losing_a_renamed_key_is_caught() {
+    assert_caught(Mutant {
+        rule: "C12",
+        function: "recorded_division",
+        find: "same.is_renamed or ",
+        replace: "",
+        caught_by: divisions::a_renamed_key_holds_no_shard_back,
+    });
+}
+
+#[test]
+fn accepting_a_division_that_is_gone_is_caught() {
+    assert_caught(Mutant {
+        rule: "C12",
+        function: "limit_catch_up",
+        find: "not division ? 'key'",
+        replace: "false",
+        caught_by: divisions::a_division_that_is_gone_is_refused_until_the_shards_are_level,
+    });
+}
+
+#[test]
+fn ignoring_the_witness_is_caught() {
+    assert_caught(Mutant {
+        rule: "C13",
+        function: "check_witnesses",
+        find: "witness is null",
+        replace: "true",
+        caught_by: changes::a_reloaded_or_replaced_table_is_refused_by_every_shard,
+    });
+}
+
+#[test]
+fn comparing_only_the_shards_own_witness_is_caught() {
+    assert_caught(Mutant {
+        rule: "C13",
+        function: "check_witnesses",
+        find: "or 'own' not in",
+        replace: "and 'own' not in",
+        caught_by: changes::a_reloaded_or_replaced_table_is_refused_by_every_shard,
+    });
+}
+
+#[test]
+fn comparing_new_columns_is_caught() {
+    assert_caught(Mutant {
+        rule: "C13",
+        function: "check_witnesses",
+        find: "<> now.value",
+        replace: "is distinct from now.value",
+        caught_by: changes::a_witness_ignores_new_columns_and_the_sessions_settings,
+    });
+}
