@@ -8,15 +8,18 @@ mod failures;
 mod fleet;
 mod history;
 mod items;
+mod leaderless;
 mod lists;
 mod locks;
 mod marks;
 mod metrics;
 mod monitor;
 mod output;
+mod overview;
 mod owner;
 mod placement;
 mod positions;
+mod problems;
 mod requests;
 mod runs;
 mod schedule;
@@ -60,9 +63,10 @@ Shards and items:
   >  Moving: the previous owner is finishing its work
   !  Unowned
   ✗  Failing: the work has failed within the last two minutes
+  ?  Unknown: it may be among the failures that aren't listed
   *  Pinned (also underlined)
 
-A large item set shows a count per owner, then its unowned, moving, failing and pinned items.
+A large item set shows a count per owner, then its unowned, moving, failing, unknown and pinned items.
 
 In a small terminal, each cell shows the worst state among several shards:
   ▪  All owned
@@ -251,7 +255,7 @@ Endpoints:
   /runs/NAME.json  Same as `schedule history NAME --json`
   /metrics         Prometheus metrics
   /healthz         200 while the server is running
-  /readyz          200 if the last read from the store succeeded, otherwise 503")]
+  /readyz          503 if the last read from the store failed or is overdue")]
     Serve(serve::Arguments),
 }
 

@@ -18,8 +18,8 @@ pub use crate::runtime::failure_reports::{CRONTAB_PROBLEM, FailureReport, Subjec
 pub use crate::runtime::redaction::redacted;
 #[cfg(feature = "schedule")]
 pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, crontab_versions, settle_requests};
-use crate::shards::failing::FailingWork;
 pub use crate::shards::failing::Problem;
+use crate::shards::failing::{FailingWork, LEADER_ITEM};
 pub use crate::shards::{
     consume_with_json_checkpoint, forward_shards, item_failed, item_finished, item_progress,
     local_source, next_until,
@@ -115,9 +115,16 @@ pub fn explain_timeout(run: &crate::ScheduledRun, reason: String) {
 }
 
 /// Publishes that the program which ran these shards has failed, before the member exits.
-pub async fn report_exit(node: &Node, keyspace: &str, shards: &[u16], error: &str) {
+pub async fn report_exit(node: &Node, keyspace: &str, shards: &[u16], reason: &str) {
     let failing = FailingWork::new(&node.inner.context, &node.inner.membership, &keyspace.into());
-    Box::pin(failing.report_exit(shards, error)).await;
+    let work = shards.iter().map(|&shard| shard.into()).collect();
+    Box::pin(failing.report_exit(work, reason)).await;
+}
+
+/// Like [`report_exit`], for the program of an election's leader.
+pub async fn report_leader_exit(node: &Node, election: &str, reason: &str) {
+    let failing = FailingWork::of_leader(&node.inner.context, &node.inner.membership, election);
+    Box::pin(failing.report_exit(vec![LEADER_ITEM.into()], reason)).await;
 }
 
 /// Returns a handle for reporting a problem with one stage of applying the crontab.

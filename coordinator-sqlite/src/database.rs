@@ -94,6 +94,7 @@ impl Database {
             last_mark: None,
             max_ttl,
             is_read_only,
+            has_read_file: false,
             clean_at: Instant::now(),
             has_warned_of_wal: false,
             shared_file: None,
@@ -163,6 +164,8 @@ struct Worker {
     last_mark: Option<Mark>,
     max_ttl: Duration,
     is_read_only: bool,
+    /// Whether a read-only process has found records in the file.
+    has_read_file: bool,
     clean_at: Instant,
     has_warned_of_wal: bool,
     /// Once this is set, even a read is unsafe: it could roll back the application's journal.
@@ -330,6 +333,13 @@ impl Worker {
             }
         };
         let is_file = file.is_some();
+        if self.has_read_file && !is_file {
+            // Only a writer can start the quarantine, so a monitor would show a healthy, idle group.
+            return Err("the file was deleted or emptied; restore it, or start a process that \
+                creates a new one"
+                .into());
+        }
+        self.has_read_file = is_file;
         let mut connection = file.map_or_else(schema::empty, Ok)?;
         connection.execute_batch("PRAGMA shrink_memory")?;
 

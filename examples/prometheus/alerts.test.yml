@@ -44,6 +44,45 @@ tests:
           - exp_labels: {group: shop, election: mailer, severity: critical}
             exp_annotations: {summary: "The leader of mailer keeps failing; see `coordinator status`"}
 
+  - name: a leader fails over, then its candidates die, and then the store goes down
+    interval: 1m
+    input_series:
+      - series: coordinator_group_up{group="shop"}
+        values: '1x30 0x10'
+      - series: coordinator_group_leader_since_seconds{group="shop", election="scheduler", member="a"}
+        values: '1x3 stale'
+      - series: coordinator_group_leader_since_seconds{group="shop", election="scheduler", member="b"}
+        values: '_x5 2x4 stale'
+    alert_rule_test:
+      - {alertname: CoordinatorNoLeader, eval_time: 6m, exp_alerts: []}
+      - alertname: CoordinatorNoLeader
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {election: scheduler, severity: critical}
+            exp_annotations: {summary: "The scheduler has no leader"}
+      - {alertname: CoordinatorNoLeader, eval_time: 35m, exp_alerts: []}
+
+  - name: an item source fails, and failures are left out
+    interval: 1m
+    input_series:
+      - series: coordinator_group_item_sources_failing{group="shop", keyspace="tenants"}
+        values: '0x10 1x10'
+      - series: coordinator_group_incomplete_reports{group="shop"}
+        values: '0x10 1x10'
+    alert_rule_test:
+      - {alertname: CoordinatorItemSourceFailing, eval_time: 12m, exp_alerts: []}
+      - {alertname: CoordinatorTooManyFailures, eval_time: 12m, exp_alerts: []}
+      - alertname: CoordinatorItemSourceFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {group: shop, keyspace: tenants, severity: critical}
+            exp_annotations: {summary: "Cannot list the items of tenants; see `coordinator status`"}
+      - alertname: CoordinatorTooManyFailures
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {group: shop, severity: critical}
+            exp_annotations: {summary: "shop has too many failures to list; see the members' logs"}
+
   - name: a member rejects its crontab
     interval: 1m
     input_series:

@@ -42,7 +42,7 @@ groups:
         annotations:
           summary: "{{ $labels.keyspace }} has shards that stay moving; see `coordinator status`"
 
-      # Work counts as failing for two minutes after a single error.
+      # Work counts as failing for two minutes after a single error, or after a crash under `exec`.
       - alert: CoordinatorWorkFailing
         expr: max by (group, keyspace) (coordinator_group_shards_failing) > 0
         for: 5m
@@ -50,13 +50,36 @@ groups:
         annotations:
           summary: "Work in {{ $labels.keyspace }} keeps failing; see `coordinator status`"
 
-      # A Python or Node leader counts as failing for two minutes after a single error.
+      # So does a leader.
       - alert: CoordinatorLeaderFailing
         expr: max by (group, election) (coordinator_group_leader_failures) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "The leader of {{ $labels.election }} keeps failing; see `coordinator status`"
+
+      # Adapt this rule for each election that must always have a leader, or delete it.
+      - alert: CoordinatorNoLeader
+        expr: absent(coordinator_group_leader_since_seconds{election="scheduler"}) and on () coordinator_group_up == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The scheduler has no leader
+
+      - alert: CoordinatorItemSourceFailing
+        expr: max by (group, keyspace) (coordinator_group_item_sources_failing) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cannot list the items of {{ $labels.keyspace }}; see `coordinator status`"
+
+      # The rules above can miss the failures that were left out.
+      - alert: CoordinatorTooManyFailures
+        expr: max by (group) (coordinator_group_incomplete_reports) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.group }} has too many failures to list; see the members' logs"
 
       - alert: CoordinatorCrontabNotApplied
         expr: max by (group) (coordinator_group_crontab_problems) > 0

@@ -27,8 +27,7 @@ pub(super) fn list(reports: &[FailureReport], fleet: &Fleet) -> Vec<FailingLeade
         .iter()
         .filter_map(|report| {
             let Subject::Leader(election) = report.subject() else { return None };
-            let is_live = fleet.snapshot.live().any(|member| member.instance == report.instance);
-            report.is_current(is_live, now).then(|| FailingLeader {
+            report.is_current(fleet.is_live(report.instance), now).then(|| FailingLeader {
                 election: election.to_owned(),
                 member: report.member.to_string(),
                 failures: report.work.first().map_or(1, |(_, failures)| *failures),

@@ -1,4 +1,4 @@
-//! The shards, items, crontabs and schedule sets that members report as failing.
+//! The shards, items, item sources, crontabs and schedule sets that members report as failing (N6).
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,8 +9,10 @@ use coordinator_node::{Operator, Work};
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::fleet::{Fleet, part, time_of};
+use super::fleet::{Fleet, Keyspace, part, time_of};
 use super::output::{abridged, counted, ranges};
+
+const OMITTED: &str = "too many failures to list them all; see the member's log";
 
 /// Work that has failed on one member with the same error.
 #[derive(Clone, PartialEq, Serialize)]
@@ -24,14 +26,21 @@ pub(super) struct Failure {
     pub(super) count: usize,
     pub(super) at: Timestamp,
     pub(super) error: String,
+    /// Whether the failure has just made its member exit.
+    #[serde(skip)]
+    is_exit: bool,
 }
 
 /// Ordered from worst to best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Kind {
-    /// The member still owns the work.
+    /// The member still owns the work, or has just exited because of it.
     Failing,
+    /// The member cannot read the source of an item set.
+    Source,
+    /// The store has no room for some of the member's reports. `keyspace` is `leaders` or `work`.
+    Omitted,
     /// The member cannot apply its crontab. `keyspace` holds the stage: `reload` or `rollout`.
     Crontab,
     /// Rows of a schedule set are invalid. `keyspace` holds the set, and `work` the rows.
@@ -43,6 +52,25 @@ pub(super) enum Kind {
 }
 
 impl Failure {
+    fn new(
+        report: &FailureReport,
+        kind: Kind,
+        keyspace: &str,
+        work: Vec<(Work, u32)>,
+        count: usize,
+    ) -> Self {
+        Self {
+            keyspace: keyspace.to_owned(),
+            member: report.member.to_string(),
+            kind,
+            work,
+            count,
+            at: time_of(report.at),
+            error: report.error.clone(),
+            is_exit: false,
+        }
+    }
+
     /// Returns a phrase such as `tenants/acme`, `orders/0-3` or `tenants: acme, initech`.
     pub(super) fn subject(&self) -> String {
         let keyspace = &self.keyspace;
@@ -55,7 +83,9 @@ impl Failure {
             })
             .collect();
         match (&self.work[..], ranges(&shards)) {
-            _ if matches!(self.kind, Kind::List | Kind::Crontab) => keyspace.clone(),
+            _ if !matches!(self.kind, Kind::Failing | Kind::Invalid | Kind::Moved) => {
+                keyspace.clone()
+            }
             (work, _) if work.len() < self.count => format!("{} in {keyspace}", self.count),
             ([(work, _)], _) => format!("{keyspace}/{work}"),
             (work, shards) if shards.is_empty() => {
@@ -77,10 +107,25 @@ pub(super) async fn mark(operator: &Operator, fleet: &mut Fleet) -> Result<()> {
 }
 
 /// Returns the recent failures, worst first, and marks the failing shards in `fleet`.
-pub(super) fn list(reports: Vec<FailureReport>, fleet: &mut Fleet) -> Vec<Failure> {
-    let mut failures: Vec<_> =
-        reports.into_iter().flat_map(|report| classify(report, fleet)).collect();
-    failures.sort_by_key(|failure| (failure.kind, Reverse(failure.at)));
+pub(super) fn list(mut reports: Vec<FailureReport>, fleet: &mut Fleet) -> Vec<Failure> {
+    let now = Timestamp::now().as_millisecond().unsigned_abs();
+    reports.sort_by_key(|report| Reverse(report.at));
+    let mut departed = Vec::<&FailureReport>::new();
+    let mut failures = Vec::new();
+    for report in &reports {
+        let is_live = fleet.is_live(report.instance);
+        // A crash loop repeats its report under a new generated name each time.
+        let is_repeat = !is_live && departed.iter().any(|newer| newer.repeats(report));
+        if report.is_current(is_live, now) && !is_repeat {
+            failures.extend(classify(report, fleet, now));
+            departed.extend((!is_live).then_some(report));
+        }
+    }
+    for keyspace in &mut fleet.keyspaces {
+        count_failing(keyspace, &failures);
+    }
+
+    failures.sort_by_key(|failure| failure.kind);
     // A member that keeps restarting reports the same failure each time.
     let mut seen = BTreeSet::new();
     failures.retain(|failure| {
@@ -109,96 +154,96 @@ pub(super) async fn read_invalid_rows(operator: &Operator) -> Result<Vec<Failure
 
 fn invalid_rows(report: &FailureReport) -> Option<Failure> {
     let Subject::InvalidRows(set) = report.subject() else { return None };
-    Some(Failure {
-        keyspace: set.to_owned(),
-        member: report.member.to_string(),
-        kind: Kind::Invalid,
-        work: report.work.clone(),
-        count: report.total,
-        at: time_of(report.at),
-        error: report.error.clone(),
-    })
+    Some(Failure::new(report, Kind::Invalid, set, report.work.clone(), report.total))
 }
 
-fn classify(report: FailureReport, fleet: &mut Fleet) -> Vec<Failure> {
-    let is_live = fleet.snapshot.live().any(|member| member.instance == report.instance);
-    if !report.is_current(is_live, Timestamp::now().as_millisecond().unsigned_abs()) {
-        return Vec::new();
-    }
-    let problem = |kind, name: &str| Failure {
-        keyspace: name.to_owned(),
-        member: report.member.to_string(),
-        kind,
-        work: Vec::new(),
-        count: 1,
-        at: time_of(report.at),
-        error: report.error.clone(),
-    };
+fn classify(report: &FailureReport, fleet: &mut Fleet, now: u64) -> Vec<Failure> {
+    let problem = |kind, name: &str| Failure::new(report, kind, name, Vec::new(), 1);
+    let omitted = |name| Failure { error: OMITTED.to_owned(), ..problem(Kind::Omitted, name) };
     match report.subject() {
-        Subject::Work => classify_work(report, is_live, fleet),
-        Subject::ItemSource => {
+        Subject::Work => classify_work(report, fleet, now),
+        // The set doesn't exist until its source has been read once.
+        Subject::ItemSource => vec![problem(Kind::Source, report.keyspace.as_str())],
+        Subject::ItemList => {
             let set = fleet.keyspace(report.keyspace.as_str());
             set.map(|set| problem(Kind::List, &set.name)).into_iter().collect()
         }
         Subject::Crontab(stage) => vec![problem(Kind::Crontab, stage)],
-        Subject::InvalidRows(_) => invalid_rows(&report).into_iter().collect(),
+        Subject::InvalidRows(_) => invalid_rows(report).into_iter().collect(),
         // These have their own list.
         Subject::Leader(_) => Vec::new(),
+        Subject::OmittedLeaders => vec![omitted("leaders")],
+        Subject::OmittedWork => {
+            for keyspace in &mut fleet.keyspaces {
+                mark_unknown(keyspace, Some(report.member.as_str()));
+            }
+            vec![omitted("work")]
+        }
     }
 }
 
-/// Splits a report into the work that its member still owns and the work that has moved.
-fn classify_work(report: FailureReport, is_live: bool, fleet: &mut Fleet) -> Vec<Failure> {
-    let member = report.member.to_string();
-    let Some(keyspace) =
-        fleet.keyspaces.iter_mut().find(|keyspace| keyspace.name == report.keyspace.as_str())
-    else {
+/// Splits a report into the work that is still failing and the work that has moved, and marks the
+/// former in `fleet`.
+fn classify_work(report: &FailureReport, fleet: &mut Fleet, now: u64) -> Vec<Failure> {
+    let member = report.member.as_str();
+    let is_live = fleet.is_live(report.instance);
+    let is_exit = report.is_recent_exit(now);
+    let name = report.keyspace.as_str();
+    let Some(keyspace) = fleet.keyspaces.iter_mut().find(|keyspace| keyspace.name == name) else {
         return Vec::new();
     };
 
-    let unnamed = report.total.saturating_sub(report.work.len());
-    let mut failing = Vec::new();
-    let mut moved = Vec::new();
-    for (work, streak) in report.work {
-        match keyspace.find_mut(&work) {
-            Some(shard) if is_live && shard.owner.as_ref() == Some(&member) => {
-                shard.error = Some(report.error.clone());
-                failing.push((work, streak));
-            }
-            _ => moved.push((work, streak)),
+    let (failing, moved): (Vec<_>, Vec<_>) = report.work.iter().cloned().partition(|(work, _)| {
+        let owner = keyspace.find(work).and_then(|shard| shard.owner.as_deref());
+        is_exit || (is_live && owner == Some(member))
+    });
+    for (work, _) in &failing {
+        if let Some(shard) = keyspace.find_mut(work) {
+            shard.error.get_or_insert_with(|| report.error.clone());
         }
     }
 
     // Assume that the unnamed work is still there, as far as the member owns enough of it.
-    let owned = if is_live { keyspace.owned_by(&member) } else { 0 };
-    let unnamed_failing = unnamed.min(owned.saturating_sub(failing.len()));
+    let unnamed = report.total.saturating_sub(report.work.len());
+    let owned = if is_live { keyspace.owned_by(member) } else { 0 };
+    let unnamed_failing =
+        if is_exit { unnamed } else { unnamed.min(owned.saturating_sub(failing.len())) };
+    if unnamed_failing > 0 {
+        // The work of a member that has exited could be anywhere by now.
+        mark_unknown(keyspace, (!is_exit).then_some(member));
+    }
+
     let failing_count = failing.len() + unnamed_failing;
     let moved_count = moved.len() + unnamed - unnamed_failing;
-
-    let failure = |kind, work, count| Failure {
-        keyspace: keyspace.name.clone(),
-        member: member.clone(),
-        kind,
-        work,
-        count,
-        at: time_of(report.at),
-        error: report.error.clone(),
-    };
-    let mut failures = Vec::new();
-    if failing_count > 0 {
-        failures.push(failure(Kind::Failing, failing, failing_count));
-    }
-    if moved_count > 0 {
-        failures.push(failure(Kind::Moved, moved, moved_count));
-    }
-    failures
+    [(Kind::Failing, failing, failing_count), (Kind::Moved, moved, moved_count)]
+        .into_iter()
+        .filter(|(_, _, count)| *count > 0)
+        .map(|(kind, work, count)| Failure {
+            is_exit,
+            ..Failure::new(report, kind, name, work, count)
+        })
+        .collect()
 }
 
-/// Returns how many of a keyspace's shards or items are failing.
-pub(super) fn count(failures: &[Failure], keyspace: &str) -> usize {
-    failures
+/// Marks the work of one member, or of all.
+fn mark_unknown(keyspace: &mut Keyspace, member: Option<&str>) {
+    for shard in &mut keyspace.shards {
+        shard.unknown |= member.is_none() || shard.owner.as_deref() == member;
+    }
+}
+
+/// Counts a keyspace's failing work, once every report has been applied to it.
+fn count_failing(keyspace: &mut Keyspace, failures: &[Failure]) {
+    for shard in &mut keyspace.shards {
+        shard.unknown &= shard.error.is_none();
+    }
+    let (exits, others): (Vec<&Failure>, Vec<_>) = failures
         .iter()
-        .filter(|failure| failure.kind == Kind::Failing && failure.keyspace == keyspace)
-        .map(|failure| failure.count)
-        .sum()
+        .filter(|failure| failure.kind == Kind::Failing && failure.keyspace == keyspace.name)
+        .partition(|failure| failure.is_exit);
+    let named = keyspace.shards.iter().filter(|shard| shard.error.is_some()).count();
+    let unnamed: usize = others.iter().map(|failure| failure.count - failure.work.len()).sum();
+    // The reports of a crash loop overlap, so they don't add up.
+    let largest_exit = exits.iter().map(|failure| failure.count).max().unwrap_or(0);
+    keyspace.failing = (named + unnamed.min(keyspace.count_unknown())).max(largest_exit);
 }

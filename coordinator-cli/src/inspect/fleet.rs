@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow};
 use coordinator_core::__private::excerpt;
-use coordinator_core::{ClusterBus, Document, Holder, Key, Layout, Slot, Snapshot};
+use coordinator_core::{ClusterBus, Document, Holder, Instance, Key, Layout, Slot, Snapshot};
 use coordinator_node::{Operator, Work};
 use jiff::Timestamp;
 use serde::Serialize;
@@ -71,6 +71,8 @@ pub(super) struct Keyspace {
     pub(super) item_set: bool,
     pub(super) frozen: bool,
     pub(super) epoch: u64,
+    /// How many shards or items are failing, including those that their report doesn't name.
+    pub(super) failing: usize,
     /// The shards in order, or an item set's occupied slots, sorted by item name.
     pub(super) shards: Vec<Shard>,
 }
@@ -91,9 +93,12 @@ pub(super) struct Shard {
     /// The member or label that the shard is pinned to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) pin: Option<String>,
-    /// The latest error, if the work is failing on its owner.
+    /// The latest error, if the work is failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) error: Option<String>,
+    /// Whether the work may be among the failures that a full report left out.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(super) unknown: bool,
 }
 
 /// Ordered from best to worst.
@@ -122,10 +127,16 @@ impl Shard {
         self.item.clone().map_or(self.number.into(), Work::Item)
     }
 
+    /// Ranks the shard, so that a view with little room can show the worst.
+    pub(super) fn severity(&self) -> (State, bool, bool) {
+        (self.state, self.error.is_some(), self.unknown)
+    }
+
     pub(super) fn describe_state(&self) -> String {
         match (self.state, &self.next) {
             _ if self.unconfirmed => UNCONFIRMED.to_owned(),
             (State::Owned, _) if self.error.is_some() => "failing".to_owned(),
+            (State::Owned, _) if self.unknown => "unknown".to_owned(),
             (State::Moving, Some(next)) => format!("moving to {next}"),
             (State::Unowned, Some(next)) => format!("reserved for {next}"),
             (state, _) => state.word().to_owned(),
@@ -163,6 +174,7 @@ impl Keyspace {
                     item: document.item(shard).map(str::to_owned),
                     pin: None,
                     error: None,
+                    unknown: false,
                 }
             })
             .collect();
@@ -178,6 +190,7 @@ impl Keyspace {
             item_set,
             frozen: false,
             epoch: document.epoch.get(),
+            failing: 0,
             shards,
         }
     }
@@ -206,6 +219,10 @@ impl Keyspace {
 
     pub(super) fn owned_by(&self, member: &str) -> usize {
         self.shards.iter().filter(|shard| shard.owner.as_deref() == Some(member)).count()
+    }
+
+    pub(super) fn count_unknown(&self) -> usize {
+        self.shards.iter().filter(|shard| shard.unknown).count()
     }
 
     pub(super) fn count(&self, state: State) -> usize {
@@ -313,6 +330,10 @@ impl Fleet {
 
     pub(super) fn keyspace(&self, name: &str) -> Option<&Keyspace> {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name)
+    }
+
+    pub(super) fn is_live(&self, instance: Instance) -> bool {
+        self.snapshot.live().any(|member| member.instance == instance)
     }
 
     pub(super) fn is_cordoned(&self, member: &str) -> bool {

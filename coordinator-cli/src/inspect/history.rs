@@ -21,14 +21,14 @@ pub(super) const HISTORY_HINT: &str =
 const MERGE_WINDOW: SignedDuration = SignedDuration::from_secs(10);
 
 #[derive(Serialize)]
-struct Change {
-    at: Timestamp,
-    kind: String,
-    name: String,
+pub(super) struct Change {
+    pub(super) at: Timestamp,
+    pub(super) kind: String,
+    pub(super) name: String,
     shards: Vec<u16>,
-    token: u64,
-    from: Option<String>,
-    to: Option<String>,
+    pub(super) token: u64,
+    pub(super) from: Option<String>,
+    pub(super) to: Option<String>,
     cause: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     items: Vec<String>,
@@ -66,7 +66,7 @@ pub(super) fn is_item_set(keyspaces: &[Keyspace], name: &str) -> bool {
 }
 
 /// Returns the changes, oldest first.
-async fn changes(operator: &Operator) -> Result<Vec<Change>> {
+pub(super) async fn changes(operator: &Operator) -> Result<Vec<Change>> {
     let entries = operator.history().await?;
     Ok(entries
         .into_iter()
@@ -100,9 +100,9 @@ pub(super) struct Summary {
 }
 
 /// Returns the summaries, newest first.
-pub(super) async fn summaries(operator: &Operator, limit: usize) -> Result<Vec<Summary>> {
+pub(super) fn summaries(changes: Vec<Change>, limit: usize) -> Vec<Summary> {
     let mut summaries = Vec::<Summary>::new();
-    for change in changes(operator).await?.into_iter().rev() {
+    for change in changes.into_iter().rev() {
         let Change { at, kind, name, shards, from, to, cause, .. } = change;
         let same_cause =
             summaries.iter_mut().rfind(|summary| summary.name == name && summary.cause == cause);
@@ -126,7 +126,7 @@ pub(super) async fn summaries(operator: &Operator, limit: usize) -> Result<Vec<S
             });
         }
     }
-    Ok(summaries)
+    summaries
 }
 
 fn table(output: Output, changes: &[Change], keyspaces: &[Keyspace], if_empty: &str) -> Result<()> {

@@ -36,6 +36,8 @@ struct Row<'a> {
     pin: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<&'a str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unknown: bool,
     #[serde(skip)]
     description: String,
 }
@@ -52,6 +54,7 @@ impl<'a> Row<'a> {
             token: slot.token,
             pin: slot.pin.as_deref(),
             error: slot.error.as_deref(),
+            unknown: slot.unknown,
             description: slot.describe_state(),
         })
     }

@@ -1,13 +1,14 @@
 //! Exports a group's state in the Prometheus text format.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
 use coordinator_node::ScheduleStatus;
 use jiff::Timestamp;
 
-use super::failures::{self, Kind};
+use super::failures::Kind;
 use super::fleet::State;
-use super::monitor::Overview;
+use super::overview::Overview;
 use super::schedule_summary::ScheduleSummary;
 use super::{controls, locks};
 
@@ -73,6 +74,8 @@ impl Display for Metrics<'_> {
         let Overview { error, login_refused, members, leaders, locks, keyspaces, .. } = self.0;
         let up = [(vec![], u8::from(error.is_none()))];
         self.gauge(f, "up", "1 if the last read from the store succeeded.", up)?;
+        let read_at = [(vec![], self.0.read_at.as_second())];
+        self.gauge(f, "last_read_seconds", "Unix time of the last successful read.", read_at)?;
         let refused = [(vec![], u8::from(*login_refused))];
         self.gauge(f, "login_refused", "1 if authentication with the store failed.", refused)?;
         if error.is_some() {
@@ -96,6 +99,9 @@ impl Display for Metrics<'_> {
             (labels, leader.since.as_second())
         });
         self.gauge(f, "leader_since_seconds", "Unix time when the current term began.", terms)?;
+        let leaderless = self.0.leaderless.iter().map(|it| (vec![("election", &*it.election)], 1));
+        let help = "1 for an election that has lost its leader in the last ten minutes.";
+        self.gauge(f, "leaderless", help, leaderless)?;
 
         let shards = keyspaces.iter().flat_map(|keyspace| {
             State::ALL.map(|state| {
@@ -148,21 +154,32 @@ impl Metrics<'_> {
         self.gauge(f, "leader_failures", help, leaders)?;
 
         let all = &self.0.failures;
-        let counts = self.0.keyspaces.iter().map(|keyspace| {
-            (vec![("keyspace", &*keyspace.name)], failures::count(all, &keyspace.name))
-        });
-        let help = "Shards or items whose work is failing on its owner.";
-        self.gauge(f, "shards_failing", help, counts)?;
+        let keyspaces = &self.0.keyspaces;
+        let counts = keyspaces.iter().map(|it| (vec![("keyspace", &*it.name)], it.failing));
+        self.gauge(f, "shards_failing", "Shards or items whose work is failing.", counts)?;
 
-        let crontabs = all.iter().filter(|failure| failure.kind == Kind::Crontab).count();
+        let counts = keyspaces.iter().map(|it| (vec![("keyspace", &*it.name)], it.count_unknown()));
+        let help = "Shards or items that may be among the failures that a full report left out.";
+        self.gauge(f, "shards_unknown", help, counts)?;
+
+        let omitted = self.0.failures_of(Kind::Omitted).count();
+        let help = "Members' lists of failures that the store has no room for in full.";
+        self.gauge(f, "incomplete_reports", help, [(vec![], omitted)])?;
+
+        let mut sources: BTreeMap<&str, usize> =
+            keyspaces.iter().filter(|it| it.item_set).map(|set| (&*set.name, 0)).collect();
+        for failure in self.0.failures_of(Kind::Source) {
+            *sources.entry(&failure.keyspace).or_default() += 1;
+        }
+        let sources = sources.into_iter().map(|(set, count)| (vec![("keyspace", set)], count));
+        let help = "Members that cannot read the source of an item set.";
+        self.gauge(f, "item_sources_failing", help, sources)?;
+
+        let crontabs = self.0.failures_of(Kind::Crontab).count();
         let help = "Rejected reloads and blocked rollouts of members' crontabs.";
         self.gauge(f, "crontab_problems", help, [(vec![], crontabs)])?;
 
-        let rows: usize = all
-            .iter()
-            .filter(|failure| failure.kind == Kind::Invalid)
-            .map(|failure| failure.count)
-            .sum();
+        let rows: usize = self.0.failures_of(Kind::Invalid).map(|failure| failure.count).sum();
         let help = "Rows of schedule sets that are invalid, and so don't run.";
         self.gauge(f, "invalid_schedule_rows", help, [(vec![], rows)])?;
 
@@ -177,7 +194,9 @@ impl Metrics<'_> {
             let state = match failure.kind {
                 Kind::Moved => "moved",
                 Kind::Invalid => "invalid",
-                Kind::Failing | Kind::Crontab | Kind::List => "failing",
+                Kind::Failing | Kind::Source | Kind::Omitted | Kind::Crontab | Kind::List => {
+                    "failing"
+                }
             };
             let labels = vec![
                 ("keyspace", &*failure.keyspace),

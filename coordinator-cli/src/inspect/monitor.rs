@@ -1,28 +1,29 @@
 //! Polls a group's state for `watch` and `serve`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use coordinator_core::{StoreStatus, with_causes};
 use coordinator_node::__private::failure_reports;
 use coordinator_node::{LoginRefused, Operator};
-use serde::Serialize;
+use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::controls::{self, Report};
-use super::failing_leaders::{self, FailingLeader};
-use super::failures::{self, Failure};
-use super::fleet::{self, Keyspace, Lease, Member};
-use super::history::{self, Summary};
-use super::locks::{self, Lock};
+use super::leaderless::Vacancies;
 use super::marks::Marks;
-use super::schedule_summary::{ELECTION_PREFIX, ScheduleSummary, summarize};
-use crate::store_status::{self, Quarantine};
+use super::overview::Overview;
+use super::schedule_summary::{ScheduleSummary, summarize};
+use super::{controls, failing_leaders, failures, fleet, history, locks, problems};
+use crate::store_status;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Nothing notices an outage between two reads, so even a slow store is polled this often.
+const MAX_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a read may take before the state counts as out of date, unless the store is always slow.
+const OVERDUE_AFTER: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CHANGES: usize = 50;
 /// Each schedule costs a read of about 10 KB, so the polling interval grows with their number.
@@ -32,67 +33,34 @@ const SCHEDULES_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the initial state waits for the schedules.
 const SCHEDULES_STARTUP_WAIT: Duration = Duration::from_millis(500);
 
-#[derive(Clone, Default, PartialEq, Serialize)]
-pub(super) struct Overview {
-    pub(super) group: String,
-    /// The error from the last read, if it failed. In that case, the other fields come from the
-    /// last successful read.
-    pub(super) error: Option<String>,
-    /// Whether the last read failed with an authentication error.
-    pub(super) login_refused: bool,
-    /// The store's quarantine, if it reports one.
-    pub(super) quarantine: Option<Quarantine>,
-    /// Why the quarantine could not be read. The other fields are still current.
-    pub(super) quarantine_error: Option<String>,
-    /// Whether the store reported its status, so that a missing `quarantine` means there is none.
-    #[serde(skip)]
-    pub(super) is_quarantine_known: bool,
-    pub(super) members: Vec<Member>,
-    /// Each member's color index, which stays stable as others join and leave.
-    pub(super) marks: BTreeMap<String, usize>,
-    pub(super) leaders: Vec<Lease>,
-    /// Members whose work as a leader has failed in the last two minutes.
-    pub(super) failing_leaders: Vec<FailingLeader>,
-    pub(super) locks: Vec<Lock>,
-    pub(super) keyspaces: Vec<Keyspace>,
-    /// Shards and items that have failed recently, worst first.
-    pub(super) failures: Vec<Failure>,
-    #[serde(flatten)]
-    pub(super) controls: Report,
-    /// Recent changes, newest first.
-    pub(super) changes: Vec<Summary>,
-    /// Schedules, with problems first. `None` until they have been read.
-    pub(super) schedules: Option<Vec<ScheduleSummary>>,
-    /// Like `error`, but for the schedules, which are read separately.
-    pub(super) schedules_error: Option<String>,
+/// What one read of the fleet passes on to the next.
+#[derive(Default)]
+struct Memory {
+    marks: Marks,
+    vacancies: Vacancies,
 }
 
-impl Overview {
-    fn empty(operator: &Operator) -> Self {
-        Self { group: operator.group().to_string(), ..Self::default() }
+/// The durations of the last two successful reads. The shorter one counts, so that a single stall
+/// isn't taken for a slow store.
+#[derive(Default)]
+struct ReadTimes([Duration; 2]);
+
+impl ReadTimes {
+    fn record(&mut self, time: Duration) {
+        self.0 = [self.0[1], time];
     }
 
-    /// An error doesn't fail the whole view, because a role that can read the group may lack the
-    /// privilege to read the status.
-    fn set_store_status(&mut self, status: Result<Option<StoreStatus>>) {
-        self.quarantine_error = status.as_ref().err().map(|error| with_causes(error.as_ref()));
-        let status = status.ok().flatten();
-        self.is_quarantine_known = status.is_some();
-        self.quarantine = status.as_ref().and_then(Quarantine::of);
+    fn usual(&self) -> Duration {
+        self.0[0].min(self.0[1])
     }
 
-    /// Removes the leases of spread schedules, which only last for one run.
-    fn hide_run_leases(&mut self) {
-        let spread: BTreeSet<_> = self
-            .schedules
-            .iter()
-            .flatten()
-            .filter(|schedule| schedule.spread)
-            .map(|schedule| schedule.name.as_str())
-            .collect();
-        self.leaders.retain(|lease| {
-            lease.name.strip_prefix(ELECTION_PREFIX).is_none_or(|name| !spread.contains(name))
-        });
+    /// Backs off on a slow store, so that polling adds little load.
+    fn interval(&self) -> Duration {
+        (self.usual() * 4).clamp(INTERVAL, MAX_INTERVAL)
+    }
+
+    fn overdue_after(&self) -> Duration {
+        OVERDUE_AFTER.max(self.usual() * 2)
     }
 }
 
@@ -102,11 +70,11 @@ pub(super) async fn start(
     operator: &Operator,
 ) -> Result<(watch::Receiver<Overview>, impl Future<Output = Infallible>)> {
     let (sender, mut receiver) = watch::channel(Overview::empty(operator));
-    let mut marks = Marks::default();
-    refresh_fleet(operator, &sender, &mut marks).await?;
+    let mut memory = Memory::default();
+    refresh_fleet(operator, &sender, &mut memory).await?;
     let mut updates = Box::pin(async move {
         tokio::select! {
-            never = poll_fleet(operator, &sender, marks) => never,
+            never = poll_fleet(operator, &sender, memory) => never,
             never = poll_schedules(operator, &sender) => never,
         }
     });
@@ -120,25 +88,41 @@ pub(super) async fn start(
 
 pub(super) async fn read_once(operator: &Operator) -> Result<Overview> {
     let state = watch::Sender::new(Overview::empty(operator));
-    refresh_fleet(operator, &state, &mut Marks::default()).await?;
-    let mut overview = state.borrow().clone();
-    overview.schedules = Some(read_schedules(operator).await?);
-    overview.hide_run_leases();
-    Ok(overview)
+    refresh_fleet(operator, &state, &mut Memory::default()).await?;
+    let schedules = read_schedules(operator).await?;
+    update(&state, |overview| overview.schedules = Some(schedules));
+    Ok(state.borrow().clone())
+}
+
+/// Changes the state, and then the fields that are derived from others.
+fn update(state: &watch::Sender<Overview>, change: impl FnOnce(&mut Overview)) {
+    state.send_modify(|overview| {
+        change(overview);
+        overview.hide_run_leases();
+        overview.problems = problems::list(overview);
+    });
 }
 
 async fn poll_fleet(
     operator: &Operator,
     state: &watch::Sender<Overview>,
-    mut marks: Marks,
+    mut memory: Memory,
 ) -> Infallible {
-    let mut read_time = Duration::ZERO;
+    let mut read_times = ReadTimes::default();
     loop {
-        // Back off on a slow store, so that polling adds little load.
-        sleep(INTERVAL.max(read_time * 4)).await;
+        sleep(read_times.interval()).await;
         let began = Instant::now();
-        match refresh_fleet(operator, state, &mut marks).await {
-            Ok(()) => read_time = began.elapsed(),
+        let mut read = pin!(refresh_fleet(operator, state, &mut memory));
+        let outcome = if let Ok(outcome) = timeout(read_times.overdue_after(), &mut read).await {
+            outcome
+        } else {
+            state.send_modify(|overview| {
+                overview.error.get_or_insert_with(|| "the store is not responding".to_owned());
+            });
+            read.await
+        };
+        match outcome {
+            Ok(()) => read_times.record(began.elapsed()),
             Err(error) => state.send_modify(|overview| {
                 overview.error = Some(with_causes(error.as_ref()));
                 overview.login_refused = LoginRefused::find(error.as_ref()).is_some();
@@ -150,41 +134,45 @@ async fn poll_fleet(
 async fn refresh_fleet(
     operator: &Operator,
     state: &watch::Sender<Overview>,
-    marks: &mut Marks,
+    Memory { marks, vacancies }: &mut Memory,
 ) -> Result<()> {
+    let read_at = Timestamp::now();
     let parts = timeout(READ_TIMEOUT, async {
         tokio::try_join!(
             controls::read(operator),
             async { Ok(failure_reports(operator).await?) },
             fleet::leaders(operator),
             locks::read(operator, ""),
-            history::summaries(operator, MAX_CHANGES),
+            history::changes(operator),
             async { Ok(read_store_status(operator).await) },
         )
     });
-    let ((mut fleet, controls), reports, leaders, locks, mut changes, status) =
+    let ((mut fleet, controls), reports, leaders, locks, changes, status) =
         parts.await.ok().context("timed out reading from the store")??;
 
     let failing_leaders = failing_leaders::list(&reports, &fleet);
     let failures = failures::list(reports, &mut fleet);
+    let leaderless = vacancies.update(&leaders, &changes, &fleet.snapshot, Timestamp::now());
+    let mut changes = history::summaries(changes, MAX_CHANGES);
     for change in &mut changes {
         change.item_set =
             !change.shards.is_empty() && history::is_item_set(&fleet.keyspaces, &change.name);
     }
-    state.send_modify(|overview| {
+    update(state, |overview| {
+        overview.read_at = read_at;
         overview.error = None;
         overview.login_refused = false;
         overview.set_store_status(status);
         overview.marks = marks.assign(&fleet.members.iter().map(|member| &*member.name).collect());
         overview.members = fleet.members;
         overview.leaders = leaders;
+        overview.leaderless = leaderless;
         overview.failing_leaders = failing_leaders;
         overview.locks = locks;
         overview.keyspaces = fleet.keyspaces;
         overview.failures = failures;
         overview.controls = controls;
         overview.changes = changes;
-        overview.hide_run_leases();
     });
     Ok(())
 }
@@ -200,14 +188,13 @@ async fn poll_schedules(operator: &Operator, state: &watch::Sender<Overview>) ->
         match read_schedules(operator).await {
             Ok(schedules) => {
                 interval = schedules_interval(schedules.len(), began.elapsed());
-                state.send_modify(|overview| {
+                update(state, |overview| {
                     overview.schedules = Some(schedules);
                     overview.schedules_error = None;
-                    overview.hide_run_leases();
                 });
             }
             Err(error) => {
-                state.send_modify(|overview| {
+                update(state, |overview| {
                     overview.schedules_error = Some(with_causes(error.as_ref()));
                 });
             }
@@ -232,6 +219,18 @@ fn schedules_interval(count: usize, read_time: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_store_that_stays_slow_is_polled_less_often() {
+        let mut times = ReadTimes::default();
+        for (read, interval, overdue_after) in
+            [(7, 1, 5), (0, 1, 5), (1, 1, 5), (1, 4, 5), (4, 4, 5), (4, 5, 8)]
+        {
+            times.record(Duration::from_secs(read));
+            assert_eq!(times.interval(), Duration::from_secs(interval));
+            assert_eq!(times.overdue_after(), Duration::from_secs(overdue_after));
+        }
+    }
 
     #[test]
     fn schedules_are_polled_less_often_as_their_cost_grows() {

@@ -16,8 +16,8 @@ use ratatui::text::{Line, Span};
 use super::fleet::{Keyspace, Member, Shard, State, time_of};
 use super::history::{HISTORY_HINT, Summary};
 use super::marks::{BLACK, COLORS, Colors, LETTERS, WHITE};
-use super::monitor::Overview;
 use super::output::{UNCONFIRMED, age, counted, fit, readable, time_of_day, width};
+use super::overview::Overview;
 use super::schedule_summary::ELECTION_PREFIX;
 
 const RED: u8 = 160;
@@ -92,6 +92,7 @@ impl Screen<'_> {
         sections.extend(self.overview.keyspaces.iter().map(Section::Shards));
         sections.push(Section::Changes);
         let mut lines = vec![format!("group {}", readable(&self.overview.group)).into()];
+        lines.extend(self.problems());
         lines.extend(self.quarantine());
         for section in sections {
             let (title, body) = self.section(section, SUMMARY_ROWS);
@@ -128,8 +129,10 @@ impl Screen<'_> {
         let title = fit(&title, self.columns.saturating_sub(width(&keys)));
         let mut lines = vec![Line::from(vec![title.bold(), keys.into()]).reversed()];
         if let Some(error) = &self.overview.error {
-            lines.push(self.out_of_date(error));
+            let since = time_of_day(self.overview.read_at);
+            lines.push(self.out_of_date(&format!("last read at {since}; {error}")));
         } else {
+            lines.extend(self.problems());
             lines.extend(self.quarantine());
         }
         if hidden_keyspaces > 0 {
@@ -139,6 +142,12 @@ impl Screen<'_> {
             );
         }
         lines
+    }
+
+    fn problems(&self) -> Option<Line<'static>> {
+        let problems = &self.overview.problems;
+        let text = fit(&format!(" UNHEALTHY: {}", problems.join(" · ")), self.columns);
+        (!problems.is_empty()).then(|| Line::styled(text, self.error_style()))
     }
 
     fn out_of_date(&self, error: &str) -> Line<'static> {
@@ -241,9 +250,13 @@ impl Screen<'_> {
                 title.extend([" ".into(), Span::styled(text, self.style_of(state))]);
             }
         }
-        if let count @ 1.. = super::failures::count(&self.overview.failures, &keyspace.name) {
+        if let count @ 1.. = keyspace.failing {
             let text = format!(" ✗ {count} failing ");
             title.extend([" ".into(), Span::styled(text, self.error_style())]);
+        }
+        if let count @ 1.. = keyspace.count_unknown() {
+            let text = format!(" ? {count} unknown ");
+            title.extend([" ".into(), Span::styled(text, self.warning_style())]);
         }
         title
     }
@@ -262,14 +275,16 @@ impl Screen<'_> {
         let title = self.keyspace_title(keyspace, if per_cell > 1 { &legend } else { "" });
 
         let lines = keyspace.shards.chunks(per_row(cell_width) * per_cell).map(|row| {
-            let worst = row.chunks(per_cell).filter_map(|cell| {
-                cell.iter().max_by_key(|shard| (shard.state, shard.error.is_some(), shard.token))
-            });
+            let worst = row
+                .chunks(per_cell)
+                .filter_map(|cell| cell.iter().max_by_key(|shard| (shard.severity(), shard.token)));
             let mut line = Line::from(format!("{:5} ", row[0].number).dim());
             for shard in worst {
                 let gap = usize::from(cell_width > 3);
                 line.push_span(match (per_cell, shard.state) {
-                    _ if shard.error.is_some() => self.cell(shard, cell_width - gap),
+                    _ if shard.error.is_some() || shard.unknown => {
+                        self.cell(shard, cell_width - gap)
+                    }
                     (2.., State::Owned) if has_just_moved(shard) => "+".bold(),
                     (2.., State::Owned) => Span::styled("▪", self.if_colored(Style::new().green())),
                     _ => self.cell(shard, cell_width - gap),
@@ -285,6 +300,7 @@ impl Screen<'_> {
         let sign = |sign| Span::styled(format!("{sign:^width$}"), self.style_of(shard.state));
         let mut cell = match (shard.state, &shard.owner) {
             (State::Owned, _) if shard.error.is_some() => sign('✗'),
+            (State::Owned, _) if shard.unknown => sign('?').style(self.warning_style()),
             (State::Owned, Some(owner)) if has_just_moved(shard) => {
                 self.mark(owner, width).bold().reversed()
             }

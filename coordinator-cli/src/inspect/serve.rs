@@ -16,8 +16,9 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::metrics::Metrics;
-use super::monitor::{self, Overview};
+use super::monitor;
 use super::output::{print, warn};
+use super::overview::Overview;
 use crate::http;
 use crate::values::address;
 
@@ -50,6 +51,8 @@ impl Arguments {
             .route("/dom.js", file("text/javascript", include_str!("page/dom.js")))
             .route("/schedules.js", file("text/javascript", include_str!("page/schedules.js")))
             .route("/items.js", file("text/javascript", include_str!("page/items.js")))
+            .route("/leases.js", file("text/javascript", include_str!("page/leases.js")))
+            .route("/shards.js", file("text/javascript", include_str!("page/shards.js")))
             .route("/healthz", file("text/plain", "ok\n"))
             .route("/readyz", get(ready))
             .route("/metrics", get(metrics))

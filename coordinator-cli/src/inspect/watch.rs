@@ -9,8 +9,9 @@ use ratatui::text::Text;
 use tokio::sync::{mpsc, watch};
 
 use super::fleet;
-use super::monitor::{self, Overview};
+use super::monitor;
 use super::output::{has_colors, print_json};
+use super::overview::Overview;
 use super::screen::Screen;
 
 #[derive(clap::Args)]
@@ -53,7 +54,8 @@ impl Arguments {
         loop {
             let printed = self.latest(&mut state);
             print_json(&printed)?;
-            while self.latest(&mut state) == printed {
+            // A newer read isn't a change in itself.
+            while (Overview { read_at: printed.read_at, ..self.latest(&mut state) }) == printed {
                 state.changed().await?;
             }
         }

@@ -18,14 +18,15 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
     let node = node.ttl(Duration::from_secs(30)).start().await.unwrap();
     let meters = node.sharding(ShardConfig::new("meters", 1));
     let meters = tokio::spawn(meters.run(async |_| Err("offline".into())));
-    // `exec --shards` exits with its program, so the shard leaves the member that reported it. The
-    // report has a short timeout, so a busy machine may need several attempts.
-    let fail = async || {
-        let line = "exec --ttl 30s --shards orders --count 1 --member b -- false";
-        fleet.run(line).await;
-        fleet.stdout("status --json").await
-    };
-    poll("status", &[r#""kind":"moved""#], fail).await;
+    // This shard leaves the member that reported it.
+    let leaving = Node::builder(GROUP).url(fleet.url()).member("b");
+    let leaving = leaving.ttl(Duration::from_secs(30)).start().await.unwrap();
+    let orders = leaving.sharding(ShardConfig::new("orders", 1));
+    let orders = tokio::spawn(orders.run(async |_| Err("offline".into())));
+    fleet.until("status --json", &[r#""keyspace":"orders","member":"b""#]).await;
+    leaving.shutdown().await.unwrap();
+    orders.await.unwrap().unwrap();
+    fleet.until("status --json", &[r#""kind":"moved""#]).await;
     removed_items(fleet, &mut transcript).await;
     // The Python and Node packages run their elections like this.
     let election = node.election("mailer");

@@ -96,6 +96,9 @@ pub(crate) struct Context {
     /// Lease releases that the store hasn't confirmed yet. Shutdown waits up to 2 s for them.
     pub(crate) pending_releases: ActiveWork,
     pub(crate) claims: LocalClaims,
+    /// Held while publishing failures. A member's keyspaces and elections share one page, so one of
+    /// hundreds could otherwise keep losing the compare-and-swap.
+    pub(crate) failure_page: tokio::sync::Mutex<()>,
     pub(crate) leading: LeadingGauge,
     pub(crate) failures: Arc<Failures>,
     pub(crate) recoveries: Arc<Recoveries>,
@@ -160,6 +163,7 @@ impl Context {
             work: ActiveWork::default(),
             pending_releases: ActiveWork::default(),
             claims: LocalClaims::default(),
+            failure_page: tokio::sync::Mutex::default(),
             leading: LeadingGauge::default(),
             failures,
             recoveries: Arc::new(Recoveries::new(clock.clone())),

@@ -3,6 +3,8 @@
 //! Members are hashed into a few [pages](super::pages). A member rewrites its own lines, and
 //! removes old ones that departed members left on its page.
 
+mod capacity;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
@@ -21,7 +23,8 @@ const BUCKETS: NonZeroU16 = NonZeroU16::new(16).expect("not zero");
 
 /// How long a failure stays published once the work has left its member.
 pub(crate) const REMEMBERED_FOR: Duration = Duration::from_mins(10);
-/// How long a leader's failure stays published, whether or not its member is alive.
+/// How long a leader's failure stays published, whether or not its member is alive. A member's exit
+/// and a full page count as problems for just as long.
 pub(crate) const LEADER_REMEMBERED_FOR: Duration = Duration::from_mins(2);
 /// Limits the reports of departed members on one page, because every failing member reads them.
 const MAX_DEPARTED_REPORTS: usize = 4;
@@ -35,13 +38,26 @@ pub const CRONTAB_PROBLEM: &str = "coordinator:crontab-";
 /// The report lists one item, which carries the number of failures. Members before 0.1.7 therefore
 /// keep it like any departed member's failed work, and their command ignores the unknown keyspace.
 pub(crate) const FAILING_LEADER: &str = "coordinator:leader/";
+/// The [`FailureReport::keyspace`] that stands in for a member's leader reports on a full page.
+const OMITTED_LEADERS: &str = "coordinator:omitted/leaders";
+/// Like [`OMITTED_LEADERS`], for all other reports.
+const OMITTED_WORK: &str = "coordinator:omitted/work";
+
+// Version 0.1.7 drops unknown fields when it rewrites a page, so two kinds of report are recognized
+// by their errors. It writes the same words.
+/// Starts the error of an item source that can't be read.
+pub(crate) const UNREADABLE_SOURCE: &str = "cannot list the items";
+/// Ends the error of a program whose failure made its member exit.
+pub(crate) const MEMBER_EXITED: &str = "so the member exited";
 
 /// What a [`FailureReport`] is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subject<'a> {
     /// Shards or items of the report's keyspace.
     Work,
-    /// The member's list of items for the report's keyspace.
+    /// The member's list of items, which differs from the running set.
+    ItemList,
+    /// The member's source of items, which can't be read.
     ItemSource,
     /// This stage of applying the member's crontab.
     Crontab(&'a str),
@@ -49,6 +65,10 @@ pub enum Subject<'a> {
     InvalidRows(&'a str),
     /// The member's work as the leader of this election.
     Leader(&'a str),
+    /// The member's failures as a leader, some of which didn't fit on its page.
+    OmittedLeaders,
+    /// The member's other failures, some of which didn't fit on its page.
+    OmittedWork,
 }
 
 /// Work that failed on one member with the same error.
@@ -78,23 +98,47 @@ impl FailureReport {
             .map(Subject::InvalidRows)
             .or_else(|| after(CRONTAB_PROBLEM).map(Subject::Crontab))
             .or_else(|| after(FAILING_LEADER).map(Subject::Leader))
-            .unwrap_or(if self.total == 0 { Subject::ItemSource } else { Subject::Work })
+            .unwrap_or_else(|| match self.keyspace.as_str() {
+                OMITTED_LEADERS => Subject::OmittedLeaders,
+                OMITTED_WORK => Subject::OmittedWork,
+                _ if self.total > 0 => Subject::Work,
+                _ if self.error.starts_with(UNREADABLE_SOURCE) => Subject::ItemSource,
+                _ => Subject::ItemList,
+            })
     }
 
     /// Returns whether the report is still worth showing. A member that has exited can't withdraw its
     /// reports, so they expire. Problems with its own list, crontab or rows end when it exits.
     pub fn is_current(&self, is_member_live: bool, unix_millis: u64) -> bool {
-        let age = Duration::from_millis(unix_millis.saturating_sub(self.at));
+        let age = self.age(unix_millis);
         match self.subject() {
             Subject::Work => is_member_live || age < REMEMBERED_FOR,
-            Subject::ItemSource | Subject::Crontab(_) | Subject::InvalidRows(_) => is_member_live,
+            Subject::ItemList
+            | Subject::ItemSource
+            | Subject::Crontab(_)
+            | Subject::InvalidRows(_) => is_member_live,
             Subject::Leader(_) => age < LEADER_REMEMBERED_FOR,
+            Subject::OmittedLeaders | Subject::OmittedWork => {
+                is_member_live && age < LEADER_REMEMBERED_FOR
+            }
         }
     }
 
+    /// Returns whether the failure recently made its member exit. Such work counts as failing
+    /// whoever owns it now, because each restart is a new member with a clean record.
+    pub fn is_recent_exit(&self, unix_millis: u64) -> bool {
+        self.error.ends_with(MEMBER_EXITED) && self.age(unix_millis) < LEADER_REMEMBERED_FOR
+    }
+
+    fn age(&self, unix_millis: u64) -> Duration {
+        Duration::from_millis(unix_millis.saturating_sub(self.at))
+    }
+
     /// Returns whether the same work failed the same way, as it does after a restart.
-    fn repeats(&self, other: &Self) -> bool {
-        self.keyspace == other.keyspace && self.error == other.error && self.work == other.work
+    pub fn repeats(&self, other: &Self) -> bool {
+        self.keyspace == other.keyspace
+            && self.error == other.error
+            && self.work.iter().map(|(work, _)| work).eq(other.work.iter().map(|(work, _)| work))
     }
 
     pub(crate) fn to_line(&self) -> String {
@@ -207,13 +251,16 @@ impl Update<'_> {
     /// Returns the new text of a page that holds `old`. Departed members only get the room that
     /// live members don't need.
     fn apply(&self, old: impl Iterator<Item = FailureReport>) -> String {
-        let (live, departed): (Vec<_>, Vec<_>) = old
+        let (mut live, departed): (Vec<_>, Vec<_>) = old
             .filter(|report| report.instance != self.instance || report.keyspace != *self.keyspace)
-            .partition(|report| self.live_members.contains(&report.instance));
+            .partition(|report| {
+                report.instance == self.instance || self.live_members.contains(&report.instance)
+            });
         let departed = self.worth_keeping(departed);
+        live.extend_from_slice(self.reports);
+        let live = capacity::fit(live, self.unix_millis);
 
-        let mut lines =
-            to_lines(live.into_iter().chain(self.reports.iter().cloned()).chain(departed));
+        let mut lines = to_lines(live.into_iter().chain(departed));
         lines.sort();
         lines.concat()
     }

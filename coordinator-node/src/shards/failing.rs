@@ -20,7 +20,8 @@ use crate::members::Membership;
 use crate::runtime::backend_call::{CALL_TIMEOUT, call_within};
 use crate::runtime::context::Context;
 use crate::runtime::failure_reports::{
-    FAILING_LEADER, FailureReport, FailureReports, LEADER_REMEMBERED_FOR, REMEMBERED_FOR, Update,
+    FAILING_LEADER, FailureReport, FailureReports, LEADER_REMEMBERED_FOR, MEMBER_EXITED,
+    REMEMBERED_FOR, Update,
 };
 use crate::runtime::failures::Listed;
 use crate::runtime::portable::{sleep, timeout};
@@ -38,7 +39,11 @@ const REPORT_DELAY: Duration = Duration::from_secs(2);
 /// Work that has failed on this many other members is probably broken itself.
 const MAX_MEMBERS_TRIED: usize = 3;
 
-const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Leaves room for [`MEMBER_EXITED`] in a stored error.
+const MAX_EXIT_REASON_CHARS: usize = 150;
+/// The one item that a leader's report lists.
+pub(crate) const LEADER_ITEM: &str = "leader";
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(30);
 /// Limits on what one member publishes, because every failing member reads all of it.
@@ -214,7 +219,7 @@ impl FailingWork {
 
     /// Records a failure that ended this member's term as the leader.
     pub(crate) fn leader_failed(self: &Arc<Self>, error: &str) {
-        self.record(Some(Work::Item("leader".into())), Weak::new(), error, Duration::ZERO);
+        self.record(Some(Work::Item(LEADER_ITEM.into())), Weak::new(), error, Duration::ZERO);
         // Readers expire the report by its time, so publish every failure and not only the first.
         self.changed.notify_one();
     }
@@ -240,19 +245,43 @@ impl FailingWork {
         self.forget(None);
     }
 
-    /// Publishes the failure of shards whose member is about to exit.
-    pub(crate) async fn report_exit(self: &Arc<Self>, shards: &[u16], error: &str) {
+    /// Publishes the failure of work whose member is about to exit.
+    pub(crate) async fn report_exit(self: &Arc<Self>, work: Vec<Work>, reason: &str) {
         let Some(store) = &self.context.backend.checkpoints else {
             return;
         };
         // The caller doesn't stay long enough for the background task to be of use.
         self.state.lock().is_publishing = true;
-        for shard in shards {
-            self.record(Some((*shard).into()), Weak::new(), error, Duration::ZERO);
+        let reason = redaction::for_store(reason);
+        let reason: String = reason.chars().take(MAX_EXIT_REASON_CHARS).collect();
+        let error = format!("{reason}, {MEMBER_EXITED}");
+        for work in work {
+            self.record(Some(work), Weak::new(), &error, Duration::ZERO);
         }
-        let reports = self.reports();
-        let publish = async { while let Ok(false) = self.publish(&**store, &reports).await {} };
+        let publish = async {
+            let earlier = self.earlier_exits(&**store).await;
+            let mut reports = self.reports();
+            for (_, count) in reports.iter_mut().flat_map(|report| &mut report.work) {
+                *count = count.saturating_add(earlier);
+            }
+            while let Ok(false) = self.publish(&**store, &reports).await {}
+        };
         drop(call_within(EXIT_TIMEOUT, publish).await);
+    }
+
+    /// Returns how many processes with this member's name have just exited in a row.
+    async fn earlier_exits(&self, store: &dyn CheckpointStore) -> u32 {
+        let context = &self.context;
+        let Ok(stored) = FailureReports::read(store, &context.group).await else {
+            return 0;
+        };
+        let now = context.clock.wall_millis();
+        let exits = stored.all().into_iter().filter(|report| {
+            report.member == context.member_id
+                && report.keyspace == self.keyspace
+                && report.is_recent_exit(now)
+        });
+        exits.filter_map(|report| Some(report.work.first()?.1)).max().unwrap_or(0)
     }
 
     /// Gives work that has returned to this member the chance to recover.
@@ -385,6 +414,7 @@ impl FailingWork {
         reports: &[FailureReport],
     ) -> Result<bool, CheckpointError> {
         let context = &self.context;
+        let _turn = context.failure_page.lock().await;
         let read_at = context.now();
         let stored = FailureReports::read(store, &context.group).await?;
         let live_members: Vec<_> =

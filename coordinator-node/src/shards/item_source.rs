@@ -13,6 +13,7 @@ use tracing::{Instrument, Span, warn};
 
 use super::failing::FailingWork;
 use crate::runtime::context::Context;
+use crate::runtime::failure_reports::UNREADABLE_SOURCE;
 use crate::runtime::failures::Listed;
 use crate::runtime::portable::{sleep, timeout};
 use crate::runtime::tasks::catch_panic;
@@ -289,7 +290,7 @@ impl Reader {
                     sleep(self.config.refresh_every).await;
                 }
                 Err(error) => {
-                    let error = format!("cannot list the items, so the set is unchanged: {error}");
+                    let error = format!("{UNREADABLE_SOURCE}, so the set is unchanged: {error}");
                     self.failing.report_source(&error);
                     self.report(error);
                     let since = *failing_since.get_or_insert(started_at);

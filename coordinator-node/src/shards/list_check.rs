@@ -11,6 +11,7 @@ use tracing::warn;
 use super::failing::FailingWork;
 use super::item_source::SourceConfig;
 use crate::runtime::context::Context;
+use crate::runtime::failure_reports::UNREADABLE_SOURCE;
 use crate::runtime::portable::sleep;
 
 /// How many TTLs to wait between comparisons. A difference must be seen twice, which gives an edit
@@ -105,7 +106,7 @@ impl Difference {
                  (items listed here: {}, running: {})",
                 own.count, running.count
             ),
-            Self::Unreadable(error) => format!("cannot list the items: {error}"),
+            Self::Unreadable(error) => format!("{UNREADABLE_SOURCE}: {error}"),
         }
     }
 }

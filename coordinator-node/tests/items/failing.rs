@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordinator_memory::MemoryStore;
-use coordinator_node::__private::{FailureReport, failure_reports, report_exit};
+use coordinator_node::__private::{FailureReport, Subject, failure_reports, report_exit};
 use coordinator_node::{Node, ShardConfig};
 use tokio::time::{Instant, sleep_until};
 
@@ -141,10 +141,10 @@ async fn a_member_keeps_its_work_once_the_others_have_over_half_as_many_failures
     assert_eq!(fleet.owned_by("a").len(), 3);
 }
 
-/// N6. A member's keyspaces share one record, so their writes conflict.
+/// N6. A member's keyspaces share one page, so they take turns to write.
 #[tokio::test(start_paused = true)]
 async fn keyspaces_that_start_failing_together_are_all_published() {
-    const KEYSPACES: usize = 8;
+    const KEYSPACES: usize = 250;
     let store = MemoryStore::new();
     let node = builder(&store, "a").start().await.unwrap();
     store.link("a").delay(Duration::from_millis(5));
@@ -159,6 +159,30 @@ async fn keyspaces_that_start_failing_together_are_all_published() {
     sleep_until(outage + Duration::from_secs(10)).await;
     let operator = builder(&store, "operator").operator().await.unwrap();
     assert_eq!(failure_reports(&operator).await.unwrap().len(), KEYSPACES);
+}
+
+/// N6.
+#[tokio::test(start_paused = true)]
+async fn a_full_page_loses_names_before_reports_and_says_that_it_lost_some() {
+    let store = MemoryStore::new();
+    let node = builder(&store, "a").start().await.unwrap();
+    let operator = builder(&store, "operator").operator().await.unwrap();
+    let shards: Vec<_> = (0..256).collect();
+    let fail = async |keyspaces: std::ops::Range<u32>| {
+        for keyspace in keyspaces {
+            report_exit(&node, &format!("{keyspace:0>500}"), &shards, "exit code 1").await;
+        }
+        failure_reports(&operator).await.unwrap()
+    };
+
+    let reports = fail(0..40).await;
+    assert_eq!(reports.iter().map(|it| it.total).collect::<Vec<_>>(), [256; 40]);
+    assert!(reports[0].work.len() == 256 && reports[39].work.is_empty());
+
+    let reports = fail(40..120).await;
+    let marker = reports.iter().find(|it| it.subject() == Subject::OmittedWork).unwrap();
+    assert!(marker.is_current(true, marker.at + 119_999));
+    assert!(!marker.is_current(true, marker.at + 120_000));
 }
 
 /// N6. Reports are stored on 16 pages, so some of these members must share one.

@@ -2,14 +2,13 @@
 
 use std::cell::Cell;
 use std::future::ready;
-use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use coordinator_core::__private::check_item_set;
 use coordinator_core::check_name;
-use coordinator_node::__private::{EarlyStop, forward_shards, report_exit};
+use coordinator_node::__private::{EarlyStop, forward_shards, report_exit, report_leader_exit};
 use coordinator_node::{AcquireError, Calendar, DenseShard, RunError, ShardConfig};
 use futures_util::FutureExt as _;
 use nix::sys::signal::Signal;
@@ -34,7 +33,7 @@ use super::supervisor::Supervisor;
 use super::{items, launcher, scheduled};
 use crate::exec::options::{OnChange, Options};
 use crate::target::Target;
-use crate::{log, values};
+use crate::{failure, log, values};
 
 const MAX_COOL_DOWN: Duration = Duration::from_secs(1);
 
@@ -149,13 +148,20 @@ async fn elect(supervisor: &Supervisor, options: &Options, name: &str) -> Outcom
         };
         info!("{} is now the leader of `{name}` (token {})", node.id(), term.term().token);
         let invocation = service(options);
-        let end = supervise_lease(supervisor, &invocation, term.view(), Subject::Whole).await?;
-        if let ControlFlow::Break(code) = final_code(supervisor, end) {
-            return Ok(code);
+        let end = supervise_lease(supervisor, &invocation, term.view(), Subject::Whole).await;
+        let end = end.map_err(Into::into);
+        let is_lost = matches!(end, Ok(End::Lost));
+        let reason = failure_of(supervisor, &end);
+        if let Some(outcome) = final_outcome(supervisor, end) {
+            drop(term);
+            if let Some(reason) = reason {
+                drop(tokio::join!(node.shutdown(), report_leader_exit(node, name, &reason)));
+            }
+            return outcome;
         }
         // If the release fails, the lease will expire.
         term.resign().await.ok();
-        if let End::Lost = end {
+        if is_lost {
             // Give another member the chance to take over first.
             timeout((options.settings.ttl / 10).min(MAX_COOL_DOWN), node.draining()).await.ok();
         }
@@ -221,18 +227,19 @@ async fn follow_assignment(
             () = holding.until_any() => {}
         }
         let end =
-            supervise_shards(supervisor, &service(options), &mut holding, change_signal).await?;
-        if let ControlFlow::Break(code) = final_code(supervisor, end) {
+            supervise_shards(supervisor, &service(options), &mut holding, change_signal).await;
+        let end = end.map_err(Into::into);
+        let reason = failure_of(supervisor, &end);
+        if let Some(outcome) = final_outcome(supervisor, end) {
             let shards = holding.shards();
             let report = async {
-                if let End::Exited(code @ 1..) = end {
-                    let error = format!("{}, so the member exited", describe(code));
-                    report_exit(&supervisor.node, keyspace, &shards, &error).await;
+                if let Some(reason) = reason {
+                    report_exit(&supervisor.node, keyspace, &shards, &reason).await;
                 }
             };
             drop(holding);
             drop(tokio::join!(supervisor.node.shutdown(), report));
-            return Ok(code);
+            return outcome;
         }
     }
 }
@@ -280,14 +287,26 @@ async fn every(
     outcome.into_inner()
 }
 
-/// Returns `Break` with the exit code, or `Continue` if the program should be restarted.
-fn final_code(supervisor: &Supervisor, end: End) -> ControlFlow<Option<u8>> {
+/// Returns how the member ends, or `None` if the program should be restarted.
+fn final_outcome(supervisor: &Supervisor, end: anyhow::Result<End>) -> Option<Outcome> {
     match end {
-        End::Exited(code) => ControlFlow::Break(Some(code)),
-        End::Drained(code) if supervisor.is_shutting_down() => {
-            ControlFlow::Break(unless_terminated(code))
+        Ok(End::Exited(code)) => Some(Ok(Some(code))),
+        Ok(End::Drained(code)) if supervisor.is_shutting_down() => {
+            Some(Ok(unless_terminated(code)))
         }
-        End::Drained(_) | End::Lost => ControlFlow::Continue(()),
+        Ok(End::Drained(_) | End::Lost) => None,
+        Err(error) => Some(Err(error)),
+    }
+}
+
+/// Returns the reason to publish if the program failed by itself (N6). A Ctrl-C or a service manager
+/// can end it before we do, but then the member is shutting down.
+fn failure_of(supervisor: &Supervisor, end: &anyhow::Result<End>) -> Option<String> {
+    match end {
+        _ if supervisor.is_shutting_down() => None,
+        Ok(End::Exited(code @ 1..)) => Some(describe(*code)),
+        Ok(_) => None,
+        Err(error) => Some(failure::message(error)),
     }
 }
 

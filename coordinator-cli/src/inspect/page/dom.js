@@ -13,9 +13,12 @@ let marks = {};
 export const byId = id => document.getElementById(id);
 export const counted = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
 export const short = text => text.replace(/(member-[0-9a-f]{8})-[0-9a-f-]{27}/g, "$1");
-// Returns whether a shard or item is in a state, or is "pinned" or "failing".
-export const isIn = ({ state, pin, error }, word) => state === word || (word === "pinned" && Boolean(pin))
-  || (word === "failing" && error !== undefined);
+// Returns whether a shard or item is in a state, or is "pinned", "failing" or "unknown".
+export const isIn = ({ state, pin, error, unknown }, word) => state === word || (word === "pinned" && Boolean(pin))
+  || (word === "failing" && error !== undefined) || (word === "unknown" && Boolean(unknown));
+// Ranks a shard or item, so that a view with little room can show the worst.
+export const urgency = it => ["pinned", "unknown", "moving", "failing", "unowned"].findLastIndex(word => isIn(it, word));
+export const unconfirmedTag = isShown => (isShown ? element("span", "tag", "unconfirmed") : "");
 export const small = (...children) => element("small", "", ...children);
 export const member = name => (name ? colored(element("span", "member", short(name)), name) : small("none"));
 
@@ -25,10 +28,15 @@ export function element(tag, className, ...children) {
   return node;
 }
 
+// Renders the first entries, and counts the rest.
+export function capped(entries, limit, render) {
+  return [...entries.slice(0, limit).map(render), small(entries.length > limit ? `and ${entries.length - limit} more` : "")];
+}
+
 // Returns phrases such as "64 shards", "2 moving" and "frozen".
-export function keyspaceFacts({ item_set, frozen, shards }) {
-  const counts = ["failing", "moving", "unowned", "pinned"].flatMap(word => {
-    const count = shards.filter(it => isIn(it, word)).length;
+export function keyspaceFacts({ item_set, frozen, failing, shards }) {
+  const counts = ["failing", "unknown", "moving", "unowned", "pinned"].flatMap(word => {
+    const count = word === "failing" ? failing : shards.filter(it => isIn(it, word)).length;
     return count ? [`${count} ${word}`] : [];
   });
   return [counted(shards.length, item_set ? "item" : "shard"), ...counts, ...(frozen ? ["frozen"] : [])];

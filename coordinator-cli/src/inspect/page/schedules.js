@@ -24,11 +24,11 @@ const symbol = kind => SYMBOLS[kind] ?? "?";
 const badge = kind => element("span", `badge ${kind}`, `${symbol(kind)} ${words(kind)}`);
 const cell = (...children) => element("span", "cell", ...children);
 
-// Returns phrases such as "2 failing", or "2 schedules failing" if given a noun.
-export function statusCounts(statuses, noun) {
+// Returns phrases such as "2 failing".
+function statusCounts(statuses) {
   return statuses.flatMap(status => {
     const count = schedules.filter(schedule => schedule.status === status).length;
-    return count ? [`${noun ? counted(count, noun) : count} ${status}`] : [];
+    return count ? [`${count} ${status}`] : [];
   });
 }
 

@@ -13,13 +13,16 @@ const MEMBER_COLUMNS: usize = 30;
 
 impl Screen<'_> {
     pub(super) fn failures(&self, rows: usize) -> (Line<'static>, Lines) {
-        let elections = self
+        let mut elections = self
             .overview
             .failing_leaders
             .chunk_by(|a, b| a.election == b.election)
             .map(|leaders| (self.failing_election(leaders), &leaders[0].error));
         let work = self.overview.failures.iter().map(|it| (self.failing_work(it), &it.error));
-        let failures: Vec<_> = elections.chain(work).collect();
+        // Many failing elections must not push the failing work out of view.
+        let first_elections = rows.saturating_sub(work.len()).max(rows / 2);
+        let mut failures: Vec<_> = elections.by_ref().take(first_elections).collect();
+        failures.extend(work.chain(elections));
         let count = failures.len();
 
         let mut title = Line::from("recent failures".bold());
@@ -57,6 +60,8 @@ impl Screen<'_> {
     fn failing_work(&self, failure: &Failure) -> Line<'static> {
         let (label, style) = match failure.kind {
             Kind::Failing => (" ✗ failing ", self.error_style()),
+            Kind::Source => (" ✗ source  ", self.error_style()),
+            Kind::Omitted => (" ? omitted ", self.error_style()),
             Kind::Crontab => (" ✗ crontab ", self.error_style()),
             Kind::Invalid => (" ✗ invalid ", self.error_style()),
             Kind::List => (" ! list    ", self.warning_style()),

@@ -10,7 +10,7 @@ use crate::inspect::fleet::{Keyspace, Shard, State};
 
 impl Screen<'_> {
     /// Lists every item if they all fit. Otherwise, shows a count for each owner, followed by the
-    /// items that are unowned, moving, failing or pinned.
+    /// items that are unowned, moving, failing, unknown or pinned.
     pub(super) fn items(&self, set: &Keyspace, rows: usize) -> (Line<'static>, Lines) {
         let title = self.keyspace_title(set, "");
         if set.shards.len() <= rows * self.columns {
@@ -32,11 +32,9 @@ impl Screen<'_> {
             let mut notable: Vec<_> = set
                 .shards
                 .iter()
-                .filter(|slot| {
-                    slot.state != State::Owned || slot.pin.is_some() || slot.error.is_some()
-                })
+                .filter(|slot| slot.severity() > (State::Owned, false, false) || slot.pin.is_some())
                 .collect();
-            notable.sort_by_key(|slot| Reverse((slot.state, slot.error.is_some())));
+            notable.sort_by_key(|slot| Reverse(slot.severity()));
             let notable = notable.into_iter().map(|slot| self.item(slot)).collect();
             lines.extend(self.grid(notable, rows - lines.len()));
         }

@@ -5,12 +5,15 @@ use ratatui::text::Line;
 
 use super::{Lines, Screen, short};
 use crate::inspect::fleet::Lease;
+use crate::inspect::leaderless::Leaderless;
 use crate::inspect::locks::{Kind, Lock, by_lock};
-use crate::inspect::output::{UNCONFIRMED, abridged, age, counted};
+use crate::inspect::output::{UNCONFIRMED, abridged, age, counted, time_of_day};
 use crate::inspect::schedule_summary::ELECTION_PREFIX;
 
 /// The width of the list of readers or permit holders.
 const HOLDER_COLUMNS: usize = 16;
+/// Only the newest go above the leaders, because a program may end many elections on purpose.
+const LEADING_VACANCIES: usize = 2;
 
 impl Screen<'_> {
     pub(super) fn leases(&self, rows: usize) -> (Line<'static>, Lines) {
@@ -28,6 +31,13 @@ impl Screen<'_> {
         if !semaphores.is_empty() {
             counts.push(counted(semaphores.len(), "semaphore"));
         }
+        let leaderless = &self.overview.leaderless;
+        if !leaderless.is_empty() {
+            counts.push(format!("{} without a leader", counted(leaderless.len(), "election")));
+        }
+        let (newest, others) = leaderless.split_at(leaderless.len().min(LEADING_VACANCIES));
+        items.splice(..0, newest.iter().map(vacancy));
+        items.extend(others.iter().map(vacancy));
         items.extend(semaphores.iter().chain(&locks).map(|holders| self.lock(holders)));
         (counts.join(", ").bold().into(), self.grid(items, rows))
     }
@@ -69,4 +79,9 @@ impl Screen<'_> {
         }
         line
     }
+}
+
+fn vacancy(Leaderless { election, last_leader, since }: &Leaderless) -> Line<'static> {
+    let since = since.map_or_else(|| format!("{} expired", short(last_leader)), time_of_day);
+    Line::from(vec![" ".into(), short(election).bold(), format!(": no leader since {since}").dim()])
 }

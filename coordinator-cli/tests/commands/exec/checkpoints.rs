@@ -128,6 +128,6 @@ fn a_crash_that_ends_the_member_is_shown_afterward() {
         assert_eq!(start(&lab, "--count 2 --member b", "exit 3").end().code(), Some(3));
     }
     let status = lab.expect("status", 0, "");
-    let line = "orders/0-1 from b: exit code 3, so the member exited";
+    let line = "orders/0-1 on b: exit code 3, so the member exited";
     assert_eq!(status.matches(line).count(), 1, "{status}");
 }

@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use coordinator_core::{FencingToken, Position};
 use coordinator_node::{Node, NodeBuilder, ShardConfig};
 pub(crate) use coordinator_servers::skip::found;
 use serde_json::Value;
@@ -61,6 +62,33 @@ impl Fleet {
 
     pub(crate) fn command(&self, line: &str) -> Command {
         self.prepare(Command::new(binary()), line)
+    }
+
+    /// Builds an `exec` command that runs a shell script in the home directory.
+    pub(crate) fn exec(&self, options: &str, script: &str) -> Command {
+        let mut command = self.command(&format!("exec --ttl 30s {options} -- /bin/sh -c"));
+        command.arg(script).current_dir(self.home.path());
+        command.env("PATH", std::env::var_os("PATH").unwrap());
+        command
+    }
+
+    /// Backdates the history or the failure reports, as if this much time had passed.
+    pub(crate) async fn backdate(&self, keyspace: &str, time_field: usize, by: Duration) {
+        let operator = self.builder("clock").operator().await.unwrap();
+        let store = operator.backend().checkpoints.clone().unwrap();
+        let keyspace = keyspace.into();
+        let backdated = |line: &str| {
+            let mut fields: Vec<_> = line.split('\t').map(str::to_owned).collect();
+            let time: u128 = fields[time_field].parse().unwrap();
+            fields[time_field] = (time - by.as_millis()).to_string();
+            fields.join("\t") + "\n"
+        };
+        for (id, mut page) in store.list(operator.group(), &keyspace).await.unwrap() {
+            let text: String = page.position.unwrap().as_str().lines().map(backdated).collect();
+            page.position = Some(Position::new(text));
+            page.fence = FencingToken::new(page.fence.get() + 1);
+            assert!(store.replace(operator.group(), &keyspace, id, &page).await.unwrap());
+        }
     }
 
     /// Builds a command that is detached from the test runner's terminal, so it doesn't pick up

@@ -1,5 +1,6 @@
 //! Tests for `watch` and `serve`.
 
+use std::cell::RefCell;
 use std::os::fd::OwnedFd;
 
 use coordinator_node::ShardConfig;
@@ -7,6 +8,7 @@ use coordinator_servers::{Redis, RedisProgram, Tool, is_root};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::pty::{Winsize, openpty};
 use nix::sys::termios::{LocalFlags, tcgetattr};
+use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::unix::pipe::Receiver;
@@ -99,6 +101,17 @@ impl Server {
             .kill_on_drop(true)
             .output();
         Some(String::from_utf8(with_timeout(browser).await.unwrap().stdout).unwrap())
+    }
+
+    /// Waits until the group's state satisfies `wanted`, and returns it.
+    pub(crate) async fn state_where(&self, wanted: impl Fn(&Value) -> bool) -> Value {
+        let found = RefCell::new(Value::Null);
+        let is_wanted = |text: &str| {
+            found.replace(serde_json::from_str(text).unwrap());
+            wanted(&found.borrow())
+        };
+        eventually(|| self.body("/state.json"), is_wanted).await;
+        found.into_inner()
     }
 
     pub(crate) async fn until(&self, request: &str, part: &str) {

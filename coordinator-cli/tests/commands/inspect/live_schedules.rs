@@ -64,7 +64,9 @@ async fn the_page_shows_failures_and_runs_as_text_in_chromium() {
 #[tokio::test]
 async fn the_metrics_cover_every_status_and_the_example_alerts() {
     let scene = Scene::with_every_status().await;
-    let _worker = scene.fleet.worker("b").await;
+    let worker = scene.fleet.worker("b").await;
+    tokio::spawn(worker.items("tenants", ["acme"]).run(async |_| Ok(())));
+    scene.fleet.until("items", |all| !all.is_empty()).await;
     scene.add_overdue("late").await;
     let late = scene.node.schedule("late", RARELY);
     tokio::spawn(late.run(|_| async { Ok(()) }));
