@@ -3,6 +3,7 @@
 use coordinator_backend_kit::__private::BLOCKED;
 use coordinator_core::__private::excerpt;
 use coordinator_core::{CheckpointError, Instance, MemberId};
+use tokio_util::sync::CancellationToken;
 
 use crate::election::{Election, Leadership, WorkResult};
 use crate::errors::{RunError, StartError};
@@ -15,11 +16,13 @@ pub use crate::node::shown_url::shown_url;
 pub use crate::runtime::context::EarlyStop;
 use crate::runtime::failure_reports::FailureReports;
 pub use crate::runtime::failure_reports::{CRONTAB_PROBLEM, FailureReport, Subject};
+use crate::runtime::member_name;
 pub use crate::runtime::redaction::redacted;
 #[cfg(feature = "schedule")]
 pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, crontab_versions, settle_requests};
 pub use crate::shards::failing::Problem;
 use crate::shards::failing::{FailingWork, LEADER_ITEM};
+use crate::shards::keyspace::OnError;
 pub use crate::shards::{
     consume_with_json_checkpoint, forward_shards, item_failed, item_finished, item_progress,
     local_source, next_until,
@@ -38,28 +41,26 @@ pub fn hold_leases(mut builder: NodeBuilder) -> NodeBuilder {
     builder
 }
 
-/// Like [`Election::run`], for a caller that runs the election again after its work fails. The log
-/// doesn't say that the work has stopped for good, and the failure is published (N6).
-pub fn run_restartable<F, Fut>(
+/// Like [`Election::run`], for work that can outlive its term. After a failure, the member only
+/// campaigns again once the signal that `leftover` returns has fired.
+pub fn run_uncancelable<L, F, Fut>(
     election: &Election,
+    leftover: L,
     work: F,
-) -> impl Future<Output = Result<(), RunError>> + use<F, Fut>
+) -> impl Future<Output = Result<(), RunError>> + use<L, F, Fut>
 where
+    L: Fn() -> Option<CancellationToken> + Send + Sync + 'static,
     F: FnMut(Leadership) -> Fut,
     Fut: Future<Output = WorkResult>,
 {
-    election.run_restartable(work)
+    election.run_terms(OnError::Restart, Some(Box::new(leftover)), work)
 }
 
 /// Generates a member name for [`with_generated_name`].
 pub fn generate_name() -> Result<MemberId, impl std::error::Error> {
     use rand::TryRng as _;
 
-    let mut bytes = [0; 16];
-    rand::rngs::SysRng.try_fill_bytes(&mut bytes).map(|()| {
-        let instance = Instance::from_random(u128::from_le_bytes(bytes));
-        format!("member-{instance}").into()
-    })
+    rand::rngs::SysRng.try_next_u32().map(member_name::of_this_process)
 }
 
 /// Sets the name that the node has if it has no static one.

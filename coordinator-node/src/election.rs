@@ -4,6 +4,7 @@ mod config;
 pub(crate) mod handover;
 mod leadership;
 mod observer;
+mod restarts;
 mod transfer;
 pub(crate) mod vote;
 
@@ -17,8 +18,7 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::__private::excerpt;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::trust::LeaseTiming;
-use coordinator_core::{FencingToken, Key, LockBackend, Lost, LostCause, Moment, with_causes};
-use futures_util::TryFutureExt as _;
+use coordinator_core::{FencingToken, Key, LockBackend, Lost, LostCause, Moment};
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -30,10 +30,9 @@ use crate::errors::{AcquireError, RunError};
 use crate::lease::{CampaignConfig, LeaseHandle, LeaseState, Persistence, Role, keep_campaigning};
 use crate::node::inner::NodeInner;
 use crate::runtime::active_work::WorkKind;
-use crate::runtime::failures::Listed;
 use crate::runtime::portable::timeout;
 use crate::runtime::spans;
-use crate::shards::failing::FailingWork;
+use crate::shards::keyspace::OnError;
 use crate::work_error::{WorkError, unwrapped, wrapped};
 
 /// A handle to a leader election. Cheap to clone.
@@ -89,7 +88,7 @@ struct LeaseSource {
 struct ElectionHistory {
     /// The highest fencing token seen so far. The next term's token must be higher (K1).
     floor: Option<FencingToken>,
-    /// When the cool-down after losing the lease ends.
+    /// When the cool-down after losing the lease ends, or the backoff after a failure.
     not_before: Option<Moment>,
     /// The previous term, if it could have stalled and its cool-down hasn't been decided yet.
     last_term: Option<Arc<LeaseState>>,
@@ -123,14 +122,16 @@ impl Election {
     /// | returns `Ok` without being asked to drain | releases the lease and returns `Ok` |
     /// | returns `Ok` after being asked to drain | releases the lease and campaigns again, or returns `Ok` if the node is shutting down |
     /// | is still running when the lease is lost | cancels it, and campaigns again after the cool-down |
-    /// | fails while the lease is held | releases the lease and returns [`RunError::Work`] |
+    /// | fails while the lease is held | releases the lease and campaigns again after a backoff, or returns `Ok` if the node is shutting down |
     /// | fails after the lease is lost | logs the error as a side effect of the loss, and campaigns again |
     /// | stops because the lease is [unconfirmed](LostCause::Unconfirmed) | treats the lease as lost, and campaigns again after the cool-down |
     /// | exceeds its drain timeout | cancels it, releases the lease and campaigns again, or returns [`RunError::Lost`] if the node is shutting down |
     /// | panics | releases the lease and propagates the panic |
     ///
-    /// This member stops campaigning after an error or panic. The failure is also logged and listed
-    /// in [`Health::failures`](crate::Health::failures), so you see it even if the task is never
+    /// An error is logged, listed in [`Health::failures`](crate::Health::failures), and shown by
+    /// `coordinator status`. The backoff grows from 100 ms to 30 s, and starts over after two minutes
+    /// without a failure. To get the error back instead, set [`ElectionConfig::on_error`] or call
+    /// [`Self::run_typed`]. A panic is also logged and listed, so you see it even if the task is never
     /// joined.
     ///
     /// A blocked runtime can't renew leases, so move CPU-heavy or blocking code to
@@ -145,59 +146,14 @@ impl Election {
     /// at shutdown.
     ///
     /// # Errors
-    /// Returns an error if the work fails, if it exceeds its drain timeout during shutdown, or if
-    /// this node can't [campaign](Self::campaign).
+    /// Returns an error if this node can't [campaign](Self::campaign), if the work exceeds its drain
+    /// timeout during shutdown, or if it fails under [`OnError::Stop`].
     pub fn run<F, Fut>(&self, work: F) -> impl Future<Output = Result<(), RunError>> + use<F, Fut>
     where
         F: FnMut(Leadership) -> Fut,
         Fut: Future<Output = WorkResult>,
     {
-        self.run_listed(Listed::UntilRestart, work)
-    }
-
-    /// Like [`Self::run`], for a caller that campaigns again after a failure. The election then always
-    /// has a leader and looks healthy, so the failure is published (N6).
-    pub(crate) fn run_restartable<F, Fut>(
-        &self,
-        work: F,
-    ) -> impl Future<Output = Result<(), RunError>> + use<F, Fut>
-    where
-        F: FnMut(Leadership) -> Fut,
-        Fut: Future<Output = WorkResult>,
-    {
-        let election = self.clone();
-        self.run_listed(Listed::Briefly, work).inspect_err(move |error| {
-            if let RunError::Work { source, .. } = error {
-                election.publish_failure(&with_causes(&**source));
-            }
-        })
-    }
-
-    fn publish_failure(&self, error: &str) {
-        let node = &self.node;
-        let name = &self.inner.config.name;
-        let failing = node
-            .failing_leaders
-            .lock()
-            .entry(name.clone())
-            .or_insert_with(|| FailingWork::of_leader(&node.context, &node.membership, name))
-            .clone();
-        failing.leader_failed(error);
-    }
-
-    pub(crate) fn run_listed<F, Fut>(
-        &self,
-        listed: Listed,
-        work: F,
-    ) -> impl Future<Output = Result<(), RunError>> + use<F, Fut>
-    where
-        F: FnMut(Leadership) -> Fut,
-        Fut: Future<Output = WorkResult>,
-    {
-        // Return an owned future because the temporary `node.election(…)` doesn't live long enough
-        // in `try_join!` or `select!`.
-        let terms = self.clone().run_terms(work);
-        self.node.context.failures.supervise(self.name(), listed, terms)
+        self.run_terms(OnError::Restart, None, work)
     }
 
     /// Like [`Self::run`], but clones `work` for each term. This lets you pass an `async move`
@@ -232,7 +188,8 @@ impl Election {
     }
 
     /// Like [`Self::run_cloned`], but returns the work's own error, as
-    /// [`Lock::run_typed`](crate::Lock::run_typed) does.
+    /// [`Lock::run_typed`](crate::Lock::run_typed) does. This member then stops campaigning, unless
+    /// you set [`ElectionConfig::on_error`] to [`OnError::Restart`].
     ///
     /// ```
     /// # use coordinator_node::{Leadership, Node};
@@ -255,24 +212,7 @@ impl Election {
         Fut: Future<Output = Result<(), E>>,
         E: WorkError,
     {
-        unwrapped(self.run_cloned(|term| wrapped(work(term))))
-    }
-
-    async fn run_terms<F, Fut>(self, mut work: F) -> Result<(), RunError>
-    where
-        F: FnMut(Leadership) -> Fut,
-        Fut: Future<Output = WorkResult>,
-    {
-        loop {
-            let leadership = match self.campaign().await {
-                Ok(leadership) => leadership,
-                Err(AcquireError::ShuttingDown { .. }) => return Ok(()),
-                Err(error) => return Err(error.into()),
-            };
-            if self.run_term(leadership, &mut work).await?.is_break() {
-                return Ok(());
-            }
-        }
+        unwrapped(self.run_terms(OnError::Stop, None, move |term| wrapped(work.clone()(term))))
     }
 
     /// Runs `work` for one term and releases the lease. Returns whether to campaign again.
@@ -424,7 +364,7 @@ impl Election {
         )
     }
 
-    /// Waits before campaigning again after losing the lease or being asked to resign.
+    /// Waits before campaigning again after a failure, a lost lease or a request to resign.
     async fn cool_down(&self) -> Result<(), AcquireError> {
         let context = &self.node.context;
         // On a store without a queue, a stalled leader would otherwise beat every standby (W3).

@@ -16,6 +16,7 @@ pub(crate) mod history;
 pub(crate) mod leading_gauge;
 pub(crate) mod local_claims;
 pub(crate) mod logins;
+pub(crate) mod member_name;
 pub(crate) mod opened_store;
 pub(crate) mod pages;
 pub(crate) mod polling;

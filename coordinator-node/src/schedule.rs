@@ -20,6 +20,7 @@ mod race;
 mod record;
 #[cfg(feature = "export")]
 pub(crate) mod relocation;
+mod removal;
 mod report;
 mod row;
 mod scheduler;

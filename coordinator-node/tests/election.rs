@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::support::{Stopwatch, builder, lead, node, pass, sees_leader, within};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{
-    AcquireError, ElectionConfig, LostCause, ReleaseError, RunError, ShutdownError,
+    AcquireError, ElectionConfig, LostCause, OnError, ReleaseError, RunError, ShutdownError,
 };
 
 /// E1, E17.
@@ -254,7 +254,8 @@ async fn run_returns_when_the_work_finishes() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
     a.election("e").run(async |_term| Ok(())).await.expect("work should exit cleanly");
-    let error = a.election("e").run(async |_term| Err("no disk".into())).await.unwrap_err();
+    let election = a.election(ElectionConfig::new("e").on_error(OnError::Stop));
+    let error = election.run(async |_term| Err("no disk".into())).await.unwrap_err();
     assert!(matches!(&error, RunError::Work { name, .. } if name == "election/e"), "{error}");
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
-use coordinator_node::__private::{failure_reports, run_restartable};
+use coordinator_node::__private::failure_reports;
 use coordinator_node::{ElectionConfig, Node, OnError, ShardConfig, WorkResult};
 
 use crate::support::logs::Logs;
@@ -23,6 +23,10 @@ fn assert_reported(node: &Node, logs: &Logs, name: &str, error: &str) {
     assert!(listed, "`{name}` is not in {failures:?}");
 }
 
+fn stopping(name: &str) -> ElectionConfig {
+    ElectionConfig::new(name).on_error(OnError::Stop)
+}
+
 async fn fails<G>(_guard: G) -> WorkResult {
     pass(0.1).await;
     Err("disk full".into())
@@ -37,7 +41,7 @@ async fn panics<G>(_guard: G) -> WorkResult {
 async fn a_failed_election_stays_reported() {
     let logs = Logs::capture();
     let a = node(&MemoryStore::new(), "a").await;
-    tokio::spawn(a.election("fails").run(fails));
+    tokio::spawn(a.election(stopping("fails")).run(fails));
     let panicked = tokio::spawn(a.election("panics").run(panics));
     let invalid = ElectionConfig::new("invalid").ttl(Duration::ZERO);
     tokio::spawn(a.election(invalid).run(fails));
@@ -105,7 +109,7 @@ async fn a_panic_in_a_background_task_of_the_node_is_reported() {
 #[tokio::test(start_paused = true)]
 async fn a_failure_is_forgotten_two_minutes_after_a_restart() {
     let a = node(&MemoryStore::new(), "a").await;
-    a.election("e").run(fails).await.unwrap_err();
+    a.election(stopping("e")).run(fails).await.unwrap_err();
     let _term = a.election("e").campaign().await.unwrap();
     pass(119.0).await;
     assert_eq!(a.health().failures.len(), 1);
@@ -117,7 +121,7 @@ async fn a_failure_is_forgotten_two_minutes_after_a_restart() {
 #[tokio::test(start_paused = true)]
 async fn many_failed_locks_are_bounded_and_do_not_hide_an_election() {
     let a = node(&MemoryStore::new(), "a").await;
-    a.election("e").run(fails).await.unwrap_err();
+    a.election(stopping("e")).run(fails).await.unwrap_err();
     for order in 0..300 {
         let lock = a.lock(format!("order/{order}"));
         lock.run(fails).await.unwrap_err();
@@ -153,14 +157,14 @@ async fn a_restarted_leaders_failures_are_published_until_it_is_healthy() {
             pass(seconds).await;
             Ok(())
         };
-        run_restartable(&node.election("e"), work).await.unwrap();
+        node.election("e").run(work).await.unwrap();
     };
 
     lead_for(300.0).await;
     assert_eq!(requests.load(Ordering::Relaxed), 0);
 
     for failures in 1..=3 {
-        run_restartable(&node.election("e"), async |_| Err("no disk".into())).await.unwrap_err();
+        node.election(stopping("e")).run(async |_| Err("no disk".into())).await.unwrap_err();
         lead_for(1.0).await;
         assert_eq!(counts().await, [failures]);
         lead_for(110.0).await;

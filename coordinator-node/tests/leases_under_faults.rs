@@ -15,8 +15,8 @@ use std::time::Duration;
 use coordinator_core::{FencingToken, LostCause};
 use coordinator_memory::{Delay, Event, Link, MemoryStore, Replica};
 use coordinator_node::{
-    BoxError, ElectionConfig, Leadership, LeaseView, LockConfig, LockGuard, Node, ShutdownError,
-    WorkResult,
+    BoxError, ElectionConfig, Leadership, LeaseView, LockConfig, LockGuard, Node, OnError,
+    ShutdownError, WorkResult,
 };
 use futures_util::FutureExt;
 use rand::rngs::StdRng;
@@ -167,7 +167,7 @@ impl App {
             }
             self.shut_down().await;
         };
-        let election = self.node.election("leader");
+        let election = self.node.election(ElectionConfig::new("leader").on_error(OnError::Stop));
         let led = election.run(async |term| {
             self.world.begins("leader", self.name, term.view());
             while term.tick(Duration::from_millis(200)).await {

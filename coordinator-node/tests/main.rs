@@ -24,6 +24,7 @@ mod errors;
 #[cfg(feature = "export")]
 mod export;
 mod failed_work;
+mod failing_leaders;
 mod handoff;
 mod history;
 mod idle_documents;
@@ -37,6 +38,7 @@ mod lock_waits;
 mod logins;
 mod long_ttl;
 mod many_shards;
+mod member_names;
 mod members;
 mod members_by_bus;
 #[cfg(feature = "memory")]

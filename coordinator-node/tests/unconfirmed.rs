@@ -13,7 +13,7 @@ use coordinator_core::{
 };
 use coordinator_intercept::{Action, Call, Interceptor, intercept_with};
 use coordinator_memory::MemoryStore;
-use coordinator_node::{LeaseView, LockConfig, LostCause, Node, RunError};
+use coordinator_node::{ElectionConfig, LeaseView, LockConfig, LostCause, Node, OnError, RunError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -363,7 +363,8 @@ async fn a_leader_that_stopped_while_unconfirmed_campaigns_again() {
 async fn a_leader_that_fails_after_a_pause_returns_its_error() {
     let store = Alarming::new(true);
     let node = store.node().await;
-    let run = node.election("e").run(async |term| {
+    let election = node.election(ElectionConfig::new("e").on_error(OnError::Stop));
+    let run = election.run(async |term| {
         pass(1.0).await;
         store.alarm.notify_waiters();
         pass(1.0).await;

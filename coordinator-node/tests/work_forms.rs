@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use coordinator_memory::MemoryStore;
 use coordinator_node::{
-    BoxError, ItemConfig, Leadership, Node, OnError, RunError, ShardConfig, WorkResult,
+    BoxError, ElectionConfig, ItemConfig, Leadership, Node, OnError, RunError, ShardConfig,
+    WorkResult,
 };
 
 use crate::support::fleet::until;
@@ -108,7 +109,11 @@ macro_rules! fail_everywhere {
                 fail_everywhere!(a.lock("l"), $try_run, $error),
                 fail_everywhere!(semaphore, $run, $error),
                 fail_everywhere!(semaphore, $try_run, $error),
-                fail_everywhere!(a.election("e"), $run, $error),
+                fail_everywhere!(
+                    a.election(ElectionConfig::new("e").on_error(OnError::Stop)),
+                    $run,
+                    $error
+                ),
                 fail_everywhere!(stops("fixed"), $run, $error),
                 fail_everywhere!(stops("dense"), $run_dense, $error),
                 fail_everywhere!(items, $run, $error),

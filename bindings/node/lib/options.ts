@@ -173,7 +173,10 @@ export interface ScheduleOptions extends ServiceOptions {
 export interface ScheduleSetOptions extends Omit<ScheduleOptions, 'name' | 'spread'> {
   /** How often to call the source. Defaults to 3 s. */
   refreshEvery?: number
-  /** How long to keep a removed row's pause and history, in case it comes back. Defaults to 0. */
+  /**
+   * How long to keep a removed row's history, in case it comes back. Defaults to 0, but a paused
+   * row is kept for 30 days anyway.
+   */
   keepRemoved?: number
   /**
    * How many of the set's runs may be in progress on this node. A waiting run hasn't started, so it

@@ -72,13 +72,11 @@ test('a row deleted while the fleet is down is removed, but no other schedule is
   )
   await until(async () => (await reportOf(first, 'set/gone'))?.lastSuccess)
   await until(() => reportOf(first, 'set/by-hand'))
-  await first.pauseSchedule('set/gone')
   await first.close()
 
   const [second, rows, ran] = [await t.connect(), [], gate()]
   second.schedules('set', () => rows, FAST, ran.resolve)
   await until(async () => !(await reportOf(second, 'set/gone')))
-  // The pause went with it.
   rows.push(often('gone'))
   await ran
   assert.ok(await reportOf(second, 'set/by-hand'))

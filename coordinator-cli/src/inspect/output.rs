@@ -110,7 +110,7 @@ pub(super) fn has_colors() -> bool {
     stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
-/// Escapes control characters and shortens generated member IDs to eight hex digits.
+/// Escapes control characters and shortens the `member-UUID` names of 0.1.7 to eight hex digits.
 pub(super) fn readable(text: &str) -> String {
     const INSTANCE_LENGTH: usize = 36;
 

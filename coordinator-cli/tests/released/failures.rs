@@ -3,8 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use coordinator_node::__private::run_restartable;
-use coordinator_node::{Node, ShardConfig};
+use coordinator_node::{ElectionConfig, Node, OnError, ShardConfig};
 
 use crate::facts::Facts;
 use crate::fleet::{Fleet, GROUP, IDLE, lines_until, poll};
@@ -28,9 +27,8 @@ pub(crate) async fn observe(fleet: &Fleet) -> Facts {
     orders.await.unwrap().unwrap();
     fleet.until("status --json", &[r#""kind":"moved""#]).await;
     removed_items(fleet, &mut transcript).await;
-    // The Python and Node packages run their elections like this.
-    let election = node.election("mailer");
-    run_restartable(&election, async |_| Err("offline".into())).await.unwrap_err();
+    let election = node.election(ElectionConfig::new("mailer").on_error(OnError::Stop));
+    election.run(async |_| Err("offline".into())).await.unwrap_err();
     fleet.until("status --json", &[r#""election":"mailer""#]).await;
 
     let error = [r#""error":"#];

@@ -7,6 +7,7 @@ use coordinator_core::trust::LeaseTiming;
 use crate::election::vote::{Quorum, VOTE_WINDOW};
 use crate::lease::check_settings;
 use crate::runtime::context::Context;
+use crate::shards::keyspace::OnError;
 
 /// Settings for an election. To use the defaults, pass just the name: `node.election("scheduler")`.
 ///
@@ -62,6 +63,10 @@ pub struct ElectionConfig {
     /// TTL. By default, it is replaced immediately, and the work pauses during a restart. This has
     /// no effect on other stores, where work never pauses.
     pub survive_restarts: bool,
+    /// What to do when the work returns an error. By default, `run` and `run_cloned`
+    /// [campaign again](OnError::Restart), and `run_typed` [returns the error](OnError::Stop). A panic
+    /// always propagates.
+    pub on_error: Option<OnError>,
 }
 
 impl ElectionConfig {
@@ -77,6 +82,7 @@ impl ElectionConfig {
             by_vote: None,
             cool_down: Duration::from_secs(1),
             survive_restarts: false,
+            on_error: None,
         }
     }
 
@@ -125,6 +131,12 @@ impl ElectionConfig {
     /// Enables [`Self::survive_restarts`](#structfield.survive_restarts).
     pub fn survive_restarts(mut self) -> Self {
         self.survive_restarts = true;
+        self
+    }
+
+    /// Sets [`Self::on_error`].
+    pub fn on_error(mut self, on_error: OnError) -> Self {
+        self.on_error = Some(on_error);
         self
     }
 

@@ -102,6 +102,7 @@ impl From<Event> for Response {
     }
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct Driver {
     context: Arc<Context>,
     config: CampaignConfig,
@@ -110,6 +111,8 @@ struct Driver {
     blockage: Option<Box<Blockage>>,
     /// Whether the store has made a grant that is still waiting for the fence.
     has_blocked_grant: bool,
+    /// Whether the campaign has sent an acquire request, so that any further one follows a wait.
+    has_asked: bool,
     local_claim: LocalClaim,
     /// This node's earlier claims on the key that are still being released. Only used by
     /// single-attempt campaigns.
@@ -192,6 +195,7 @@ impl Driver {
             wait: LongWait::new(context.now()),
             blockage: None,
             has_blocked_grant: false,
+            has_asked: false,
             local_claim: context.claims.register(id, withdraw.clone(), work_stopped.clone()),
             earlier_releases,
             locks: locks.clone(),
@@ -309,6 +313,9 @@ impl Driver {
             self.wait.blocker = Blocker::from(holder);
         } else if let Event::Granted { .. } = event {
             self.context.quarantine.record_grant();
+        }
+        if self.state.is_none() && matches!(event, Event::Held { .. } | Event::Failed { .. }) {
+            self.context.admission.record_wait();
         }
 
         let outcome = match event {

@@ -97,6 +97,7 @@ impl<'a> Request<'a> {
             .unwrap_or_else(|why| Err(LockError::unavailable("read", key, why)));
         context.logins.observe(logins::Request::Lease, &response);
         response.map_err(|error| {
+            context.admission.record_wait();
             if error.kind() == ErrorKind::Rejected {
                 AcquireError::rejected(name, error)
             } else {
@@ -140,6 +141,7 @@ impl<'a> Request<'a> {
     }
 
     pub(super) async fn sleep(&self, backoff: &mut Backoff) {
+        let _waiting = self.context.admission.waiting();
         let until = self.context.now() + backoff.next(&mut self.context.fork_random());
         self.context.clock.sleep_until(Some(until)).await;
     }

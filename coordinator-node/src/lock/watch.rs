@@ -112,6 +112,7 @@ impl<'a> Watch<'a> {
     async fn wait(&mut self, known: &[Option<Holder>]) -> Result<Option<&'a Key>, AcquireError> {
         let request = self.request;
         let keys = self.keys;
+        let _waiting = request.context.admission.waiting();
         if self.was_spurious {
             request.sleep(&mut self.throttle).await;
         }

@@ -120,7 +120,7 @@ impl NodeBuilder {
     }
 
     /// Sets a static member name that stays the same across restarts. Only one running process can
-    /// use a name at a time. By default, each start generates a new name.
+    /// use a name at a time. By default, each start generates a new name, `HOST-PID-RANDOM`.
     pub fn member(mut self, id: impl Into<MemberId>) -> Self {
         self.member = Some(id.into());
         self

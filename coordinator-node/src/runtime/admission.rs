@@ -1,7 +1,8 @@
 //! Keeps a node from working in a group that is closed by a [`Mark`] (Z2).
 //!
 //! A move writes the mark and then looks for members. A node that found no mark after joining
-//! therefore needs no further reads for as long as it trusts that membership.
+//! therefore needs no further reads for as long as it trusts that membership. A move can't see a node
+//! that has no membership and holds no lease, so such a node reads the mark again after every wait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +27,8 @@ struct State {
     /// The current incarnation and the end of its trust window.
     membership: Option<(Incarnation, Moment)>,
     finding: Finding,
+    /// Counts the waits for a lease that have ended.
+    waits: u64,
     /// The claims whose grants were released, and why. Only acquires that are in flight when a mark
     /// is found end up here.
     refused: BTreeMap<ClaimId, String>,
@@ -38,6 +41,8 @@ enum Finding {
     Open {
         /// The incarnation that had joined before the read began.
         after: Option<Incarnation>,
+        /// The value of [`State::waits`] before the read began.
+        waits: u64,
     },
     Closed(String),
 }
@@ -56,15 +61,25 @@ impl Admission {
         self.state.lock().membership = membership;
     }
 
+    /// Records that a caller has waited for a lease, or has failed to get one and may try again.
+    pub(crate) fn record_wait(&self) {
+        self.state.lock().waits += 1;
+    }
+
+    /// Returns a guard that records a wait when the wait ends or is canceled.
+    pub(crate) fn waiting(&self) -> Waiting<'_> {
+        Waiting(self)
+    }
+
     /// Returns whether the node may use a grant without reading the mark.
     pub(crate) fn is_admitted(&self, now: Moment) -> bool {
         let state = self.state.lock();
         match (&state.finding, state.membership) {
             (Finding::Unread, _) => self.store.is_none(),
-            (Finding::Open { after }, Some((current, until))) => {
+            (Finding::Open { after, .. }, Some((current, until))) => {
                 *after == Some(current) && now < until
             }
-            (Finding::Open { .. }, None) => !self.has_members,
+            (Finding::Open { waits, .. }, None) => !self.has_members && *waits == state.waits,
             (Finding::Closed(_), _) => false,
         }
     }
@@ -98,15 +113,18 @@ impl Admission {
         let Some(store) = &self.store else {
             return Ok(None);
         };
-        let after = self.state.lock().membership.map(|(current, _)| current);
+        let open = {
+            let state = self.state.lock();
+            let after = state.membership.map(|(current, _)| current);
+            Finding::Open { after, waits: state.waits }
+        };
         let refusal = match Mark::read(&**store, &self.group).await {
             Ok(mark) => mark.refusal(&self.group),
             // Reading checkpoints is optional for backends, and a role may lack the privilege.
             Err(CheckpointError::Rejected { .. }) => self.refusal(),
             Err(error) => return Err(error),
         };
-        self.state.lock().finding =
-            refusal.clone().map_or(Finding::Open { after }, Finding::Closed);
+        self.state.lock().finding = refusal.clone().map_or(open, Finding::Closed);
         Ok(refusal)
     }
 
@@ -133,5 +151,14 @@ impl Admission {
             // The lease was granted, so the campaign has to repeat or withdraw its claim.
             Err(error) => Err(LockError::indeterminate("acquire", &claim.key, error)),
         }
+    }
+}
+
+/// The guard that [`Admission::waiting`] returns.
+pub(crate) struct Waiting<'a>(&'a Admission);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.record_wait();
     }
 }

@@ -27,6 +27,7 @@ use crate::runtime::history::Recorder;
 use crate::runtime::leading_gauge::LeadingGauge;
 use crate::runtime::local_claims::LocalClaims;
 use crate::runtime::logins::Logins;
+use crate::runtime::member_name;
 use crate::runtime::portable::{Home, portable};
 use crate::runtime::quarantine::Quarantine;
 use crate::runtime::recovery::Recoveries;
@@ -134,6 +135,12 @@ impl Context {
                 .map_err(|error| format!("the system random number generator failed: {error}"))?,
         };
         let instance = Instance::from_random(random.random());
+        let has_static_name = static_name.is_some();
+        let member_id = static_name.unwrap_or_else(|| match backend.seed {
+            // A seeded run must not depend on the machine or the process.
+            Some(_) => format!("member-{instance}").into(),
+            None => member_name::of_this_process(random.random()),
+        });
         let clock = backend.clock.clone().unwrap_or_else(|| Arc::new(SystemClock::new()));
         let executor =
             backend.executor.clone().unwrap_or_else(|| Arc::new(TokioExecutor::current()));
@@ -142,8 +149,8 @@ impl Context {
         let context = Self {
             admission: Admission::new(&group, &backend),
             group,
-            has_static_name: static_name.is_some(),
-            member_id: static_name.unwrap_or_else(|| format!("member-{instance}").into()),
+            has_static_name,
+            member_id,
             starts_in_quarantine: false,
             holds_leases: false,
             instance,

@@ -4,16 +4,21 @@
 //! object. One request reads a whole table.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use coordinator_core::__private::SCHEDULE_REQUESTS;
-use coordinator_core::{BoxError, CheckpointError, CheckpointStore, Group, Member, ShardId};
+use coordinator_core::{
+    Backoff, BoxError, CheckpointError, CheckpointStore, Group, Member, ShardId,
+};
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::runtime::context::Context;
 use crate::runtime::pages::{MAX_PAGE_BYTES, Page, Pages};
+use crate::runtime::portable::sleep;
 
 /// The metadata key under which a member publishes the version of its crontab.
 pub const CRONTAB_KEY: &str = "crontab";
@@ -21,8 +26,29 @@ pub const CRONTAB_KEY: &str = "crontab";
 /// The number of pages per table. This is part of the stored format.
 const BUCKETS: u8 = 16;
 
-const TABLE_IS_FULL: &str =
-    "the group has too many schedules to store this change; split them between groups";
+/// The cause of a write that was rejected because a page would be too large.
+#[derive(Debug, thiserror::Error)]
+#[error("the group has too many schedules to store this change; split them between groups")]
+pub(crate) struct PageFull {
+    pub(crate) table: &'static str,
+    bucket: u8,
+    /// How many bytes the page must lose.
+    pub(crate) excess: usize,
+}
+
+impl PageFull {
+    pub(crate) fn find(error: &CheckpointError) -> Option<&Self> {
+        match error {
+            CheckpointError::Rejected { source, .. } => source.downcast_ref(),
+            _ => None,
+        }
+    }
+
+    /// Returns whether this schedule's row belongs on the page.
+    pub(crate) fn covers(&self, name: &str) -> bool {
+        bucket_of(name) == self.bucket
+    }
+}
 
 pub(crate) trait Row: Clone + PartialEq + Serialize + DeserializeOwned {
     const KEYSPACE: &str;
@@ -40,12 +66,19 @@ pub(crate) struct Listing {
     /// versions drop this when they rewrite the page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     removed: Option<i64>,
+    /// Whether the removed row's schedule is only kept because it is paused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) paused: bool,
 }
 
 impl Listing {
     pub(crate) fn removed(at: Timestamp) -> Self {
         // Rounding up never shortens the time for which the schedule is kept.
-        Self { removed: Some(at.as_second() + 1) }
+        Self { removed: Some(at.as_second() + 1), paused: false }
+    }
+
+    pub(crate) fn kept_for_pause(self) -> Self {
+        Self { paused: true, ..self }
     }
 
     pub(crate) fn removed_at(self) -> Option<Timestamp> {
@@ -191,6 +224,23 @@ impl<R: Row> Table<R> {
         Ok(Self { rows, stored })
     }
 
+    /// Applies `change` to the table, retrying after conflicts with other writers.
+    pub(crate) async fn edit<T>(
+        context: &Context,
+        store: &dyn CheckpointStore,
+        change: impl Fn(&mut BTreeMap<String, R>) -> T,
+    ) -> Result<T, CheckpointError> {
+        let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
+        loop {
+            let mut table = Self::read(store, &context.group).await?;
+            let result = change(&mut table.rows);
+            if table.write(store, &context.group).await? {
+                return Ok(result);
+            }
+            sleep(backoff.next(&mut context.fork_random())).await;
+        }
+    }
+
     /// Reads a single row.
     pub(crate) async fn read_row(
         store: &dyn CheckpointStore,
@@ -246,7 +296,7 @@ impl<R: Row> Table<R> {
             if rows == old_rows {
                 continue;
             }
-            let json = encode(&rows, &old_rows)
+            let json = encode(bucket, &rows, &old_rows)
                 .map_err(|error| CheckpointError::rejected("replace", R::KEYSPACE, error))?;
             if !pages.swap(shard, &old, json).await? {
                 return Ok(false);
@@ -262,6 +312,7 @@ impl<R: Row> Table<R> {
 
 /// Encodes a page. Fails if it would be too large, unless it needs no more room than `old_rows`.
 fn encode<R: Row>(
+    bucket: u8,
     rows: &BTreeMap<String, R>,
     old_rows: &BTreeMap<String, R>,
 ) -> Result<String, BoxError> {
@@ -271,7 +322,8 @@ fn encode<R: Row>(
         // Older versions reserve no room, so the page may already be over the limit.
         let was_needed = to_json(old_rows)?.len() + reserved_bytes(old_rows);
         if needed > was_needed {
-            return Err(TABLE_IS_FULL.into());
+            let excess = needed - was_needed.max(MAX_PAGE_BYTES);
+            return Err(PageFull { table: R::KEYSPACE, bucket, excess }.into());
         }
     }
     Ok(json)
@@ -316,7 +368,7 @@ mod tests {
     /// Returns the largest page of such rows that is accepted.
     fn full_page(row: Requests) -> Rows {
         let counts: Vec<usize> = (1..2_000).collect();
-        let fits = |count: &usize| encode(&tenants(*count, row), &Rows::new()).is_ok();
+        let fits = |count: &usize| encode(0, &tenants(*count, row), &Rows::new()).is_ok();
         tenants(counts.partition_point(fits), row)
     }
 
@@ -327,7 +379,7 @@ mod tests {
             let page = full_page(paused);
             assert!(page.len() > 540, "{}", page.len());
             let resumed = tenants(page.len(), Requests { resume: at(102), ..paused });
-            let json = encode(&resumed, &page).unwrap();
+            let json = encode(0, &resumed, &page).unwrap();
             assert!(json.len() <= MAX_PAGE_BYTES);
             assert!(serde_json::from_str::<Rows>(&json).unwrap() == resumed);
         }
@@ -337,11 +389,11 @@ mod tests {
     fn a_page_without_reserved_room_accepts_a_resume_but_no_pause() {
         let paused = Requests { pause: at(1), ..Requests::default() };
         let old = tenants(600, paused);
-        let error = encode(&tenants(601, paused), &old).unwrap_err();
+        let error = encode(0, &tenants(601, paused), &old).unwrap_err();
         assert!(error.to_string().contains("too many schedules"), "{error}");
 
         let mut resumed = old.clone();
         resumed.first_entry().unwrap().get_mut().resume = at(2);
-        assert!(encode(&resumed, &old).is_ok());
+        assert!(encode(0, &resumed, &old).is_ok());
     }
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::__private::excerpt;
 use coordinator_core::{
-    Backoff, BoxError, CheckpointStore, FencingToken, Holder, Key, Keyspace, LockBackend, MemberId,
-    StoredCheckpoint, with_causes,
+    BoxError, CheckpointStore, FencingToken, Holder, Key, Keyspace, LockBackend, MemberId,
+    with_causes,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
@@ -22,6 +22,7 @@ use super::outcome::RunOutcome;
 use super::plan::later;
 use super::poller::{Reading, View};
 use super::record::{PREFIX, Record, SHARD};
+use super::removal::{clear_record, make_room};
 use super::report::{ScheduleReport, is_abandoned};
 use crate::node::operator::Operator;
 use crate::runtime::context::Context;
@@ -335,12 +336,7 @@ impl ScheduleControl {
     /// Returns `false` if a new leader has loaded the record since it had this fence.
     async fn clear_record(&self, fence: FencingToken) -> Result<bool, ScheduleError> {
         let store = required_stores(&self.context)?.checkpoints;
-        let cleared =
-            StoredCheckpoint { fence: FencingToken::new(fence.get() + 1), position: None };
-        store
-            .replace(&self.context.group, &self.keyspace(), SHARD, &cleared)
-            .await
-            .map_err(store_error)
+        clear_record(store, &self.context.group, &self.keyspace(), fence).await.map_err(store_error)
     }
 
     fn report_with<'f>(
@@ -381,21 +377,22 @@ impl ScheduleControl {
         .await
     }
 
-    /// Applies `change` to a table, retrying after conflicts with other writers.
+    /// Applies `change` to a table, making room for it if necessary.
     async fn edit<R: Row, T>(
         &self,
         change: impl Fn(&mut BTreeMap<String, R>) -> T,
     ) -> Result<T, ScheduleError> {
-        let store = required_stores(&self.context)?.checkpoints;
-        let group = &self.context.group;
-        let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
+        let context = &self.context;
+        let store = required_stores(context)?.checkpoints;
         loop {
-            let mut table = Table::read(store, group).await.map_err(store_error)?;
-            let result = change(&mut table.rows);
-            if table.write(store, group).await.map_err(store_error)? {
-                return Ok(result);
+            let error = match Table::edit(context, store, &change).await {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            let making_room = Precompiled::new(make_room(context, store, &error, Some(&self.name)));
+            if !making_room.await.map_err(store_error)? {
+                return Err(store_error(error));
             }
-            sleep(backoff.next(&mut self.context.fork_random())).await;
         }
     }
 

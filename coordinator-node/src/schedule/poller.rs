@@ -24,6 +24,7 @@ use crate::runtime::polling::next_poll;
 use crate::runtime::portable::{sleep, timeout};
 use crate::runtime::watch;
 use crate::schedule::catalog::{Listing, Requests, Row as _, Table};
+use crate::schedule::removal::make_room;
 use crate::schedule::slots::Slots;
 use crate::schedule::starts::Starts;
 
@@ -267,7 +268,10 @@ impl Poller {
             let mut table = Table::read(store, &context.group).await?;
             let names = self.subscribers.lock().names.clone();
             table.rows.extend(names.into_iter().map(|name| (name, Listing::default())));
-            table.write(store, &context.group).await
+            match table.write(store, &context.group).await {
+                Err(error) if Box::pin(make_room(context, store, &error, None)).await? => Ok(false),
+                written => written,
+            }
         };
         match call_within(request_timeout(context), update).await {
             Ok(Ok(true)) => {

@@ -75,8 +75,8 @@ pub enum ScheduleStatus {
     Healthy,
     /// The schedule hasn't run yet.
     New,
-    /// The job has left its crontab on every member, or its row has left a set that
-    /// [keeps removed rows](crate::ScheduleSet::keep_removed). This takes precedence over the other
+    /// The job has left its crontab on every member, or its row has left a set and is
+    /// [being kept](crate::ScheduleSet::keep_removed). This takes precedence over the other
     /// variants.
     Retired,
 }

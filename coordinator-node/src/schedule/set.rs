@@ -64,7 +64,7 @@ impl Node {
 /// | Event | Behavior |
 /// |---|---|
 /// | A row is added or changed | The change applies at the next refresh. A run in progress finishes first. |
-/// | A row is removed | Its schedule stops, and is deleted with its history and pause. See [`Self::keep_removed`]. |
+/// | A row is removed | Its schedule stops, and is deleted with its history. If it is paused, it is kept for 30 days first. See also [`Self::keep_removed`]. |
 /// | A row is invalid | Its schedule stops, but isn't deleted. The error is logged, listed in [`Health::failures`](crate::Health::failures), and shown by `coordinator status`. Use [`Calendar::new`] to validate a row before you save it. |
 /// | The source fails, panics or takes more than 30 s | The current schedules keep running. |
 ///
@@ -118,8 +118,8 @@ impl ScheduleSet {
         self
     }
 
-    /// Keeps a removed row's pause and history for this long, in case the row comes back. Defaults to
-    /// zero. Use the same value on every member.
+    /// Keeps a removed row's schedule and history for this long, in case the row comes back. Defaults to
+    /// zero, but a paused schedule is kept for 30 days anyway. Use the same value on every member.
     ///
     /// Meanwhile, the schedule doesn't run, and is reported as
     /// [retired](crate::ScheduleStatus::Retired). If the row returns and isn't paused, it runs once for

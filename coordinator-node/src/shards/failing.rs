@@ -27,6 +27,10 @@ use crate::runtime::failures::Listed;
 use crate::runtime::portable::{sleep, timeout};
 use crate::runtime::redaction;
 
+/// The default bounds of the backoff before failed work restarts.
+pub(crate) const RESTART_AFTER: Duration = Duration::from_millis(100);
+pub(crate) const RESTART_AT_MOST: Duration = Duration::from_secs(30);
+
 /// How long restarted work must run to count as recovered. This exceeds typical pool and request
 /// timeouts, so work that keeps timing out stays marked as failing.
 pub(crate) const RECOVERED_AFTER: Duration = Duration::from_secs(120);
@@ -44,6 +48,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_EXIT_REASON_CHARS: usize = 150;
 /// The one item that a leader's report lists.
 pub(crate) const LEADER_ITEM: &str = "leader";
+/// How long publishing can delay an error that is returned to the application.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(1);
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(30);
 /// Limits on what one member publishes, because every failing member reads all of it.
@@ -267,6 +273,16 @@ impl FailingWork {
             while let Ok(false) = self.publish(&**store, &reports).await {}
         };
         drop(call_within(EXIT_TIMEOUT, publish).await);
+    }
+
+    /// Publishes the recorded failures now, and gives up if the store is slow.
+    pub(crate) async fn publish_before_exit(&self) {
+        let Some(store) = &self.context.backend.checkpoints else {
+            return;
+        };
+        let reports = self.reports();
+        let publish = async { while let Ok(false) = self.publish(&**store, &reports).await {} };
+        drop(call_within(RETURN_TIMEOUT, publish).await);
     }
 
     /// Returns how many processes with this member's name have just exited in a row.

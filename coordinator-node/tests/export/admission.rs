@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex};
 use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{AcquireError, Backend, Node};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 
 use super::fleet::{Fleet, operator};
 use crate::support::{pass, within};
@@ -59,6 +61,67 @@ async fn a_lock_only_node_that_starts_during_an_outage_checks_its_first_grant() 
     assert!(error.contains("has moved"), "{error}");
     let locks = fleet.old.connect("x").locks.unwrap();
     assert_eq!(locks.holder(&"test/lock/report".into()).await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_only_node_that_waits_through_a_move_refuses_its_grant() {
+    type Acquire = fn(&Node) -> BoxFuture<'static, Result<Box<dyn Send>, AcquireError>>;
+    macro_rules! acquire {
+        ($node:ident => $lock:expr) => {
+            |$node| $lock.acquire().map_ok(|it| Box::new(it) as Box<dyn Send>).boxed()
+        };
+    }
+    let kinds: [(&str, Acquire); 5] = [
+        ("lock", acquire!(node => node.lock("report"))),
+        ("multi-lock", acquire!(node => node.locks(["report", "summary"]))),
+        ("semaphore", acquire!(node => node.semaphore("report", 1))),
+        ("write lock", acquire!(node => node.rw_lock("report").write())),
+        ("election", |node| {
+            node.election("report").campaign().map_ok(|it| Box::new(it) as Box<dyn Send>).boxed()
+        }),
+    ];
+    for (kind, acquire) in kinds {
+        let fleet = Fleet::stopped().await;
+        let holder = start(lock_only(fleet.old.connect("holder"))).await;
+        let held = acquire(&holder).await.unwrap();
+        let waiter = start(lock_only(fleet.old.connect("waiter"))).await;
+        let waiting = tokio::spawn(acquire(&waiter));
+        pass(1.0).await;
+        let link = fleet.old.link("waiter");
+        link.cut();
+        drop(held);
+        pass(30.0).await;
+        fleet.move_all().await.unwrap();
+        link.heal();
+        pass(60.0).await;
+
+        if kind == "election" {
+            assert!(!waiting.is_finished(), "elected on the old store");
+            assert!(waiter.health().failures[0].error.contains("has moved"));
+        } else {
+            let error = waiting.await.unwrap().err().unwrap_or_else(|| panic!("{kind} granted"));
+            assert!(error.to_string().contains("has moved"), "{kind}: {error}");
+        }
+    }
+}
+
+/// `exec --lock` retries like this while the store is down.
+#[tokio::test(start_paused = true)]
+async fn a_lock_only_node_checks_for_a_move_after_a_failed_attempt() {
+    let fleet = Fleet::stopped().await;
+    let a = start(lock_only(fleet.old.connect("b"))).await;
+    let b = start(lock_only(fleet.old.connect("c"))).await;
+    let (lock, semaphore) = (a.lock("report"), b.semaphore("pool", 1));
+    fleet.old.stop();
+    lock.try_acquire().await.unwrap_err();
+    semaphore.try_acquire().await.unwrap_err();
+    fleet.old.start();
+    pass(60.0).await;
+    fleet.move_all().await.unwrap();
+    for error in [lock.try_acquire().await.unwrap_err(), semaphore.try_acquire().await.unwrap_err()]
+    {
+        assert!(error.to_string().contains("has moved"), "{error}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -20,6 +20,7 @@ use super::fleet::{Fleet, MIDNIGHT, secs};
 use crate::support::logs::Logs;
 
 const MINUTELY: &str = "* * * * *";
+const NOON: &str = "0 12 * * *";
 /// How long removed rows are kept, in seconds.
 const KEEP: f64 = 400.0;
 
@@ -116,15 +117,19 @@ fn keep_removed(set: ScheduleSet) -> ScheduleSet {
     set.keep_removed(Duration::from_secs_f64(KEEP))
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_full_table_of_requests_keeps_no_schedule_paused() {
-    // Long names that hash to the same page fill it with fewer rows.
-    let rows: Vec<_> = (0..)
+/// Returns long names that hash to the same page, and so fill it with fewer rows.
+fn rows_on_one_page(count: usize) -> Vec<String> {
+    (0..)
         .map(|tenant| format!("{tenant:0370}"))
         .filter(|row| xxh3_64(format!("reports/{row}").as_bytes()).is_multiple_of(16))
-        .take(150)
-        .collect();
-    let tenants = Tenants::new(rows.iter().map(|row| (row.as_str(), "0 12 * * *")));
+        .take(count)
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_table_of_requests_keeps_no_schedule_paused() {
+    let rows = rows_on_one_page(150);
+    let tenants = Tenants::new(rows.iter().map(|row| (row.as_str(), NOON)));
     tenants.start("a", |set| set).await;
     tenants.fleet.until(30.0).await;
 
@@ -293,18 +298,89 @@ async fn a_run_that_is_paused_while_it_waits_gives_up_its_turn() {
     assert_eq!(runs[0].outcome, RunOutcome::Skipped);
 }
 
+/// J9
 #[tokio::test(start_paused = true)]
-async fn deleting_a_paused_schedule_is_logged_once() {
-    let logs = Logs::capture();
-    let tenants = Tenants::new([("acme", "@yearly"), ("initech", "@yearly")]);
+async fn a_paused_row_that_goes_missing_comes_back_paused() {
+    let rows = [("acme", MINUTELY), ("paused", MINUTELY)];
+    let tenants = Tenants::new(rows);
     tenants.start("a", |set| set).await;
-    tenants.fleet.until(30.0).await;
-    tenants.pause("acme").await;
+    tenants.fleet.until(90.0).await;
+    tenants.pause("paused").await;
     tenants.list(&[]);
-    tenants.fleet.until(60.0).await;
-    assert_eq!(tenants.statuses().await, []);
-    let warning = ["deleted 2 schedules, of which 1 had been paused", "reports/acme"];
-    assert_eq!(logs.count(&warning), 1);
+    tenants.fleet.until(200.0).await;
+    assert_eq!(tenants.statuses().await, [ScheduleStatus::Retired]);
+    tenants.list(&rows);
+    tenants.fleet.until(330.0).await;
+    assert_eq!(tenants.minutes("paused"), [1]);
+    assert_eq!(tenants.statuses().await, [ScheduleStatus::Healthy, ScheduleStatus::Paused]);
+}
+
+/// J9
+#[tokio::test(start_paused = true)]
+async fn a_paused_rows_schedule_is_deleted_after_30_days_or_on_request() {
+    const DAY: Duration = Duration::from_hours(24);
+    let settings: [fn(ScheduleSet) -> ScheduleSet; 2] = [|set| set, keep_removed];
+    for configure in settings {
+        let logs = Logs::capture();
+        let rows = ["expired", "removed", "resumed"];
+        let tenants = Tenants::new(rows.map(|row| (row, "@yearly")));
+        tenants.start("a", configure).await;
+        tenants.fleet.until(30.0).await;
+        for row in rows {
+            tenants.pause(row).await;
+        }
+        tenants.list(&[]);
+        sleep(Duration::from_secs_f64(KEEP + 60.0)).await;
+        assert_eq!(tenants.statuses().await, [ScheduleStatus::Retired; 3]);
+
+        let operator = tenants.fleet.operator().await;
+        operator.schedule("reports/removed").remove().await.unwrap();
+        operator.schedule("reports/resumed").resume().await.unwrap();
+        tenants.fleet.store.skip_ahead(DAY * 29);
+        sleep(secs(70)).await;
+        assert_eq!(tenants.statuses().await, [ScheduleStatus::Retired]);
+        assert!(tenants.report("expired").await.unwrap().paused);
+
+        tenants.fleet.store.skip_ahead(DAY);
+        sleep(secs(70)).await;
+        assert_eq!(tenants.statuses().await, []);
+        assert_eq!(logs.count(&["will run again", "reports/expired"]), 1);
+    }
+}
+
+/// J9
+#[tokio::test(start_paused = true)]
+async fn the_oldest_paused_rows_make_room_for_a_new_pause_and_for_live_rows() {
+    let rows = rows_on_one_page(200);
+    let tenants = Tenants::new([("acme", NOON)]);
+    let list = |rows: &[String]| {
+        tenants.list(&rows.iter().map(|row| (row.as_str(), NOON)).collect::<Vec<_>>());
+        sleep(secs(30))
+    };
+    let status = async |row: &str| tenants.report(row).await.map(|report| report.status);
+    tenants.start("a", |set| set).await;
+    list(&rows[..150]).await;
+    let operator = tenants.fleet.operator().await;
+    let mut refused = 0;
+    while operator.schedule(format!("reports/{}", rows[refused])).pause().await.is_ok() {
+        refused += 1;
+    }
+
+    // The row that has been missing the longest isn't the first by name.
+    list(&[&rows[..5], &rows[6..150]].concat()).await;
+    list(&rows[6..150]).await;
+    tenants.pause(&rows[refused]).await;
+    assert_eq!(status(&rows[refused]).await, Some(ScheduleStatus::Paused));
+    assert_eq!(status(&rows[5]).await, None);
+    assert_eq!(status(&rows[4]).await, Some(ScheduleStatus::Retired));
+
+    list(&[]).await;
+    list(&rows[150..]).await;
+    let statuses = tenants.statuses().await;
+    let count = |status| statuses.iter().filter(|it| **it == status).count();
+    assert_eq!(count(ScheduleStatus::New), 50);
+    assert!((90..refused).contains(&count(ScheduleStatus::Retired)), "{statuses:?}");
+    assert_eq!(status(&rows[4]).await, None);
 }
 
 /// J9
@@ -335,7 +411,7 @@ async fn a_kept_row_comes_back_with_its_pause_and_history() {
     tenants.fleet.until(385.0 + KEEP).await;
     assert_eq!(tenants.statuses().await, [ScheduleStatus::Retired; 2]);
     tenants.fleet.until(410.0 + KEEP).await;
-    assert_eq!(tenants.statuses().await, []);
+    assert_eq!(tenants.report("acme").await, None);
 }
 
 /// J9

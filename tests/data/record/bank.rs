@@ -3,8 +3,7 @@
 use std::ops::RangeInclusive;
 
 use coordinator_core::Backend;
-use coordinator_node::__private::run_restartable;
-use coordinator_node::{Node, Operator};
+use coordinator_node::{ElectionConfig, Node, OnError, Operator};
 
 use crate::consumers::{self, ORDERS, TABLE_KEYSPACES, TOPIC_KEYSPACES};
 use crate::inventory::{BANK, bank};
@@ -55,9 +54,9 @@ async fn forgotten_source(operator: &Operator, url: &str) -> Result {
 pub(crate) async fn run_failing_leader(backend: &Backend) -> Result {
     let node = Node::builder(BANK).backend(backend.clone()).member("uma");
     let node = node.ttl(NODE_TTL).start().await?;
-    let election = node.election("mailer/eu");
+    let election = node.election(ElectionConfig::new("mailer/eu").on_error(OnError::Stop));
     for _ in 0..2 {
-        let term = run_restartable(&election, |_| async { Err("the template is missing".into()) });
+        let term = election.run(|_| async { Err("the template is missing".into()) });
         term.await.err().ok_or("the leader should fail")?;
     }
     std::mem::forget(node);

@@ -1,12 +1,10 @@
 //! Campaigns in an election, and runs the host's callback for each term.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use coordinator_node::__private::run_restartable;
-use coordinator_node::{Election, ElectionConfig, Node, RunError};
+use coordinator_node::__private::run_uncancelable;
+use coordinator_node::{ElectionConfig, Node, RunError};
 use futures_util::FutureExt as _;
-use tokio::time::timeout;
 use tracing::{error, warn};
 
 use super::work::Worker;
@@ -38,12 +36,15 @@ pub(super) async fn run(
         }
         worker.registry.idle(service.id).await;
     };
-    let cool_down = config.cool_down;
-    let election = node.election(config);
+    let last_callback = {
+        let worker = worker.clone();
+        move || worker.registry.running(&worker.label)
+    };
+    let work = |term| worker.clone().run(Guard::Term(term));
     tokio::select! {
         biased;
         () = detached_term => {}
-        ended = campaign(node, &election, cool_down, &worker) => return ended,
+        ended = run_uncancelable(&node.election(config), last_callback, work) => return ended,
     }
 
     if is_wanted() {
@@ -53,23 +54,4 @@ pub(super) async fn run(
     // Stay registered, so that the health report lists the failure.
     node.draining().await;
     Ok(())
-}
-
-async fn campaign(
-    node: &Node,
-    election: &Election,
-    cool_down: Duration,
-    worker: &Arc<Worker>,
-) -> Result<(), RunError> {
-    loop {
-        match run_restartable(election, |term| worker.clone().run(Guard::Term(term))).await {
-            // The node has logged the failure. Giving up would leave the fleet without a leader
-            // once every member had failed once.
-            Err(RunError::Work { .. }) => timeout(cool_down, node.draining()).await.ok(),
-            ended => return ended,
-        };
-        if let Some(finished) = worker.registry.running(&worker.service.label) {
-            finished.run_until_cancelled(node.draining()).await;
-        }
-    }
 }

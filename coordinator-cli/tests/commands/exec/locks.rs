@@ -113,3 +113,29 @@ fn a_suspended_holder_loses_its_lock_and_exits_with_76() {
         assert_eq!(holder.end().code(), Some(76), "{}", holder.seen);
     }
 }
+
+/// Z2.
+#[test]
+fn a_waiter_that_is_suspended_during_a_move_does_not_run_on_the_old_store() {
+    // On SQLite, the process could be suspended while it holds the write lock.
+    let Some((_server, url)) = start_redis() else {
+        return;
+    };
+    let lab = Lab::new();
+    let lock = format!("--lock report --backend {url}");
+    lab.expect(&format!("checkpoint reset tenants/7 --to 6 --new-item --backend {url}"), 0, "");
+    let (mut holder, _) = hold(&lab, &lock);
+    let mut waiter = lab.exec(&format!("{lock} --ttl 1s"), "touch ran");
+    waiter.after("waiting for lock `report`");
+    waiter.child.suspend();
+    holder.send("\n");
+    holder.end();
+    // This outlasts the waiter's place in the queue.
+    lab.expect(&format!("exec {lock} true"), 0, "");
+    lab.expect(&format!("move sqlite:new.db --backend {url}"), 0, "");
+
+    waiter.child.signal(SIGCONT);
+    assert_eq!(waiter.end().code(), Some(1), "{}", waiter.seen);
+    assert!(waiter.seen.contains("has moved"), "{}", waiter.seen);
+    assert!(!lab.0.path().join("ran").exists());
+}

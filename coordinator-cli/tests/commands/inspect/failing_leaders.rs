@@ -1,12 +1,12 @@
 //! The views that show a leader whose work keeps failing.
 
-use coordinator_node::__private::run_restartable;
+use coordinator_node::{ElectionConfig, OnError};
 use serde_json::json;
 
 use crate::inspect::fixture::Fleet;
 use crate::inspect::live::Server;
 
-/// N6. The Python and Node packages run their elections with `run_restartable`.
+/// N6.
 #[tokio::test]
 async fn every_view_shows_a_failing_leader_in_a_group_with_only_an_election() {
     const ERROR: &str = "<b>cannot reach postgres://app:hunter2@db/app";
@@ -15,9 +15,9 @@ async fn every_view_shows_a_failing_leader_in_a_group_with_only_an_election() {
     let server = Server::start(&fleet).await;
     assert_eq!(fleet.json("status").await["failing_leaders"], json!([]));
 
-    let election = node.election("mailer");
+    let election = node.election(ElectionConfig::new("mailer").on_error(OnError::Stop));
     for _ in 0..3 {
-        run_restartable(&election, async |_| Err(ERROR.into())).await.unwrap_err();
+        election.run(async |_| Err(ERROR.into())).await.unwrap_err();
     }
     let gauge = r#"leader_failures{group="Shop/%*}",election="mailer",member="a"} 3"#;
     server.until("GET /metrics", gauge).await;

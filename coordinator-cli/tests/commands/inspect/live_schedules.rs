@@ -1,6 +1,6 @@
 //! Tests for schedules in `watch`, on the page and in the metrics.
 
-use coordinator_node::__private::run_restartable;
+use coordinator_node::{ElectionConfig, OnError};
 use serde_json::{Value, json};
 
 use crate::inspect::live::{Server, watch_until};
@@ -71,8 +71,8 @@ async fn the_metrics_cover_every_status_and_the_example_alerts() {
     let late = scene.node.schedule("late", RARELY);
     tokio::spawn(late.run(|_| async { Ok(()) }));
     scene.until("late", |it| !it.runs.is_empty()).await;
-    let election = scene.node.election("mailer");
-    run_restartable(&election, async |_| Err("no disk".into())).await.unwrap_err();
+    let election = scene.node.election(ElectionConfig::new("mailer").on_error(OnError::Stop));
+    election.run(async |_| Err("no disk".into())).await.unwrap_err();
     let server = serve(&scene).await;
     server.until("GET /metrics", "leader_failures{").await;
     let metrics = server.body("/metrics").await;

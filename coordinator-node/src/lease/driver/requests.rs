@@ -22,6 +22,9 @@ impl Driver {
             let mut highest = persistence.floor.lock();
             *highest = floor.max(*highest);
         }
+        if std::mem::replace(&mut self.has_asked, true) {
+            self.context.admission.record_wait();
+        }
         let missing = self.context.missing_guarantee();
         let context = self.context.clone();
         let acquire = self.call(move |locks, claim| async move {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coordinator_core::{ErrorKind, FencingToken, StoredCheckpoint};
+use coordinator_core::ErrorKind;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 
@@ -13,6 +13,7 @@ use super::{
 };
 use crate::runtime::backend_call::call_within;
 use crate::schedule::poller::{View, request_timeout};
+use crate::schedule::removal::clear_record;
 use crate::schedule::report::ScheduleStatus;
 
 type Result<T> = std::result::Result<T, ScheduleError>;
@@ -173,11 +174,7 @@ impl Crontabs {
         // Either request fails if a new leader has loaded the record in the meantime.
         let is_gone = match store.delete(group, &keyspace, SHARD, stored.fence).await {
             Err(error) if error.kind() == ErrorKind::Rejected => {
-                let cleared = StoredCheckpoint {
-                    fence: FencingToken::new(stored.fence.get() + 1),
-                    position: None,
-                };
-                store.replace(group, &keyspace, SHARD, &cleared).await
+                clear_record(store, group, &keyspace, stored.fence).await
             }
             deleted => deleted,
         };

@@ -8,15 +8,15 @@ use std::time::Duration;
 use coordinator_core::__private::excerpt;
 use coordinator_core::{BoxError, Document, Keyspace};
 use futures_util::{StreamExt, stream};
-use jiff::Timestamp;
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::{CONCURRENT_READS, ScheduleControl, ScheduleError, required_stores, store_error};
 use crate::runtime::context::Context;
-use crate::schedule::catalog::{Listing, Requests, Table};
+use crate::schedule::catalog::{Listing, Table};
 use crate::schedule::plan::later;
 use crate::schedule::poller::Reading;
+use crate::schedule::removal::{unlist, warn_of_lost_pauses};
 use crate::schedule::row::ScheduleRow;
 
 /// How long one refresh keeps starting removals, so that a large deletion doesn't delay other edits.
@@ -25,6 +25,10 @@ const REMOVAL_TIME: Duration = Duration::from_secs(1);
 /// How long the planner relies on a catalog that needed no changes. A member can list a schedule
 /// after its row is gone, and nothing announces that.
 const CATALOG_INTERVAL: Duration = Duration::from_mins(1);
+
+/// How long a removed row's schedule is kept if it is paused. A query can omit a row by mistake, and
+/// the row must not run when it comes back.
+const PAUSE_RETENTION: Duration = Duration::from_hours(30 * 24);
 
 /// A handle to a schedule set's stored state.
 pub(in crate::schedule) struct StoredSet {
@@ -39,7 +43,8 @@ enum Removal {
     NotInSet,
     /// It has a run in progress.
     Skipped,
-    Kept,
+    /// It is kept, with this listing.
+    Kept(Listing),
     Deleted,
     DeletedWhilePaused,
     /// Only its entries in the tables are left.
@@ -81,8 +86,9 @@ impl StoredSet {
         Ok(names)
     }
 
-    /// Deletes the schedules that have been missing from `rows` for `keep`, and marks the other missing
-    /// ones. A schedule that is still assigned, or that there is no time for, is left for a later call.
+    /// Deletes the schedules that have been missing from `rows` for `keep`, or longer if they are
+    /// paused, and marks the other missing ones. A schedule that is still assigned, or that there is no
+    /// time for, is left for a later call.
     ///
     /// Returns how long the next call can wait if the rows don't change.
     pub(in crate::schedule) async fn prune(
@@ -91,16 +97,15 @@ impl StoredSet {
         keep: Duration,
     ) -> Result<Duration, BoxError> {
         let mut missing = self.listings().await?;
-        let mut returned = Vec::new();
+        let mut returned = BTreeMap::new();
         for row in rows {
             let name = self.schedule_name(&row.name);
-            let removed_at = missing.remove(&name).flatten();
-            if removed_at.is_some() {
-                returned.push(name);
+            if missing.remove(&name).and_then(Listing::removed_at).is_some() {
+                returned.insert(name, Listing::default());
             }
         }
         if !returned.is_empty() {
-            self.set_listings(&returned, Listing::default()).await?;
+            self.set_listings(&returned).await?;
             info!(set = %self.name, "restored {} of rows that came back", schedule_count(returned.len()));
         }
         if missing.is_empty() {
@@ -111,13 +116,19 @@ impl StoredSet {
         let reading = Reading::read(&self.context, store).await?;
         let now = reading.now();
         let mut wait = CATALOG_INTERVAL;
-        if !keep.is_zero() {
-            let deletions = missing.values().flatten().map(|at| later(*at, keep));
-            if let Some(next) = deletions.filter(|at| *at > now).min() {
-                wait = wait.min(next.duration_since(now).unsigned_abs());
+        missing.retain(|name, listing| {
+            let requests = reading.view(name).requests;
+            let is_resumed = requests.resume.is_some() && !requests.is_paused();
+            let is_paused = listing.paused && !is_resumed;
+            let kept_for = if is_paused { keep.max(PAUSE_RETENTION) } else { keep };
+            match listing.removed_at().map(|at| later(at, kept_for)) {
+                Some(until) if now < until => {
+                    wait = wait.min(until.duration_since(now).unsigned_abs());
+                    false
+                }
+                Some(_) | None => true,
             }
-            missing.retain(|_, removed_at| removed_at.is_none_or(|at| later(at, keep) <= now));
-        }
+        });
         if missing.is_empty() {
             return Ok(wait);
         }
@@ -129,40 +140,34 @@ impl StoredSet {
         Ok(if not_in_set == candidates { wait } else { Duration::ZERO })
     }
 
-    /// Returns the catalog's schedules that have the set's prefix, and when each was marked as removed.
-    async fn listings(&self) -> Result<BTreeMap<String, Option<Timestamp>>, ScheduleError> {
+    /// Returns the catalog's schedules that have the set's prefix.
+    async fn listings(&self) -> Result<BTreeMap<String, Listing>, ScheduleError> {
         let prefix = self.schedule_name("");
         let store = required_stores(&self.context)?.checkpoints;
         let catalog =
             Table::<Listing>::read(store, &self.context.group).await.map_err(store_error)?;
-        Ok(catalog
-            .rows
-            .into_iter()
-            .filter(|(name, _)| name.starts_with(&prefix))
-            .map(|(name, listing)| (name, listing.removed_at()))
-            .collect())
+        Ok(catalog.rows.into_iter().filter(|(name, _)| name.starts_with(&prefix)).collect())
     }
 
     /// Returns how many of the schedules turned out not to belong to the set.
     async fn remove(
         &self,
-        schedules: BTreeMap<String, Option<Timestamp>>,
+        schedules: BTreeMap<String, Listing>,
         keep: Duration,
         reading: &Reading,
     ) -> Result<usize, ScheduleError> {
         let started = Instant::now();
         let results: Vec<_> = stream::iter(schedules)
             .take_while(|_| ready(started.elapsed() < REMOVAL_TIME))
-            .map(|(name, removed_at)| async move {
-                let is_kept = removed_at.is_none() && !keep.is_zero();
-                let removal = self.remove_one(&name, is_kept, reading).await?;
+            .map(|(name, listing)| async move {
+                let removal = self.remove_one(&name, listing, keep, reading).await?;
                 Ok::<_, ScheduleError>((name, removal))
             })
             .buffered(CONCURRENT_READS)
             .collect()
             .await;
 
-        let names_with = |wanted: &[Removal]| -> Vec<String> {
+        let names_with = |wanted: &[Removal]| -> BTreeSet<String> {
             results
                 .iter()
                 .flatten()
@@ -170,16 +175,27 @@ impl StoredSet {
                 .map(|(name, _)| name.clone())
                 .collect()
         };
-        let kept = names_with(&[Removal::Kept]);
-        let paused = names_with(&[Removal::DeletedWhilePaused]);
         let mut deleted = names_with(&[Removal::Deleted, Removal::DeletedWhilePaused]);
-        self.log_deletion(deleted.len(), &paused);
+        if !deleted.is_empty() {
+            info!(set = %self.name, "deleted {} of removed rows", schedule_count(deleted.len()));
+        }
+        let expired = names_with(&[Removal::DeletedWhilePaused]);
+        warn_of_lost_pauses(&expired, "they have been missing for at least 30 days");
         deleted.extend(names_with(&[Removal::AlreadyGone]));
-        self.unlist(deleted.into_iter().collect()).await?;
+        let store = required_stores(&self.context)?.checkpoints;
+        unlist(&self.context, store, &deleted).await.map_err(store_error)?;
+
+        let kept: BTreeMap<_, _> = results
+            .iter()
+            .filter_map(|result| match result {
+                Ok((name, Removal::Kept(listing))) => Some((name.clone(), *listing)),
+                Ok(_) | Err(_) => None,
+            })
+            .collect();
         if !kept.is_empty() {
-            self.set_listings(&kept, Listing::removed(reading.now())).await?;
-            let schedules = schedule_count(kept.len());
-            info!(set = %self.name, "keeping {schedules} of removed rows for {keep:?}");
+            self.set_listings(&kept).await?;
+            let paused = kept.values().filter(|listing| listing.paused).count();
+            info!(set = %self.name, paused, "keeping {} of removed rows", schedule_count(kept.len()));
         }
         let not_in_set = names_with(&[Removal::NotInSet]).len();
         results.into_iter().try_for_each(|result| result.map(drop))?;
@@ -189,67 +205,53 @@ impl StoredSet {
     async fn remove_one(
         &self,
         name: &str,
-        is_kept: bool,
+        listing: Listing,
+        keep: Duration,
         reading: &Reading,
     ) -> Result<Removal, ScheduleError> {
         let schedule = ScheduleControl::new(self.context.clone(), name.to_owned());
-        let (record, fence) = match schedule.read().await {
-            Err(ScheduleError::NotFound { .. }) if is_kept => return Ok(Removal::Kept),
-            Err(ScheduleError::NotFound { .. }) => return Ok(Removal::AlreadyGone),
-            stored => stored?,
+        let stored = match schedule.read().await {
+            Err(ScheduleError::NotFound { .. }) => None,
+            stored => Some(stored?),
         };
-        if !record.ledger.in_set {
-            return Ok(Removal::NotInSet);
+        let mut requests = reading.view(name).requests;
+        if let Some((record, _)) = &stored {
+            if !record.ledger.in_set {
+                return Ok(Removal::NotInSet);
+            }
+            requests = requests.merge(record.ledger.requests);
         }
-        if is_kept {
-            return Ok(Removal::Kept);
+
+        let now = reading.now();
+        match listing.removed_at() {
+            None if !keep.is_zero() => return Ok(Removal::Kept(Listing::removed(now))),
+            None if requests.is_paused() => {
+                return Ok(Removal::Kept(Listing::removed(now).kept_for_pause()));
+            }
+            Some(at) if requests.is_paused() && now < later(at, PAUSE_RETENTION) => {
+                return Ok(Removal::Kept(listing.kept_for_pause()));
+            }
+            Some(_) | None => {}
         }
+
+        let Some((_, fence)) = stored else {
+            return Ok(Removal::AlreadyGone);
+        };
         if schedule.leader().await?.is_some() || !schedule.clear_record(fence).await? {
             return Ok(Removal::Skipped);
         }
-        let requests = record.ledger.requests.merge(reading.view(name).requests);
         Ok(if requests.is_paused() { Removal::DeletedWhilePaused } else { Removal::Deleted })
     }
 
-    fn log_deletion(&self, count: usize, paused: &[String]) {
-        if count > 0 {
-            info!(set = %self.name, "deleted {} of removed rows", schedule_count(count));
-        }
-        if !paused.is_empty() {
-            warn!(
-                set = %self.name,
-                paused = %excerpt(&paused.join(", ")),
-                "deleted {}, of which {} had been paused; a row that comes back will run again, \
-                 so set or raise keep_removed if rows can disappear temporarily",
-                schedule_count(count),
-                paused.len()
-            );
-        }
-    }
-
-    async fn unlist(&self, names: BTreeSet<String>) -> Result<(), ScheduleError> {
-        if names.is_empty() {
-            return Ok(());
-        }
-        // The catalog comes last, so that an interrupted removal is repeated.
-        let tables = self.tables();
-        tables.edit::<Requests, _>(|rows| rows.retain(|name, _| !names.contains(name))).await?;
-        tables.edit::<Listing, _>(|rows| rows.retain(|name, _| !names.contains(name))).await
-    }
-
-    async fn set_listings(&self, names: &[String], new: Listing) -> Result<(), ScheduleError> {
+    async fn set_listings(&self, new: &BTreeMap<String, Listing>) -> Result<(), ScheduleError> {
         let replace = |rows: &mut BTreeMap<String, Listing>| {
-            for name in names {
+            for (name, new) in new {
                 if let Some(listing) = rows.get_mut(name) {
-                    *listing = new;
+                    *listing = *new;
                 }
             }
         };
-        self.tables().edit(replace).await
-    }
-
-    fn tables(&self) -> ScheduleControl {
-        ScheduleControl::new(self.context.clone(), self.name.clone())
+        ScheduleControl::new(self.context.clone(), self.name.clone()).edit(replace).await
     }
 
     fn schedule_name(&self, row: &str) -> String {

@@ -7,19 +7,22 @@ use coordinator_core::__private::{KeyspaceKind, check_item_set};
 use coordinator_core::{Keyspace, Layout, Routing, Sticky, Strategy};
 
 use super::Handoff;
+use crate::shards::failing::{RESTART_AFTER, RESTART_AT_MOST};
 use crate::shards::item_source::SourceConfig;
 
 /// The shard count used when a keyspace is configured with just a name.
 pub const DEFAULT_SHARDS: u16 = 256;
 
-/// What to do when shard work fails or panics.
+/// What to do when shard work fails or panics, or a leader's work fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OnError {
     /// Restart the work with exponential backoff for as long as the shard is owned. After three
     /// failures over at least 5 s, the shard moves if another member's work is healthy.
+    ///
+    /// A leader releases its lease, and campaigns again after the backoff.
     #[default]
     Restart,
-    /// Drain the other shards, then return the error.
+    /// Drain the other shards or leave the election, then return the error.
     Stop,
 }
 
@@ -98,8 +101,8 @@ impl ShardConfig {
             grace_period: Duration::ZERO,
             strategy: Arc::new(Sticky::new()),
             handoff: Handoff::default(),
-            restart_after: Duration::from_millis(100),
-            restart_at_most: Duration::from_secs(30),
+            restart_after: RESTART_AFTER,
+            restart_at_most: RESTART_AT_MOST,
             on_error: OnError::default(),
             stall_limit: None,
             items: None,

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use coordinator_node::core::{Key, MemberId};
 use coordinator_node::{
-    AcquireError, Election, ElectionConfig, Leadership, LockConfig, LockGuard, LostCause, RunError,
-    WorkResult,
+    AcquireError, Election, ElectionConfig, Leadership, LockConfig, LockGuard, LostCause, OnError,
+    RunError, WorkResult,
 };
 use futures_util::FutureExt;
 use rand::RngExt;
@@ -152,7 +152,8 @@ pub(super) fn leads(state: &WorldState, what: &str) -> Result<(), String> {
 
 /// Campaigns and leads repeatedly until the node shuts down.
 pub(super) async fn lead(mut context: ProcessContext, config: ElectionConfig, world: impl Leads) {
-    let election = context.node.election(config);
+    // The default backoff would dominate the bounds on how soon there is a leader.
+    let election = context.node.election(config.on_error(OnError::Stop));
     loop {
         let mut part = context.fork();
         let work = |term: Leadership| leading(part.fork(), term, world.clone());
