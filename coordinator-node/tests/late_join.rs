@@ -2,14 +2,16 @@
 //! succeeded.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::support::{node, within};
+use crate::support::fleet::{Log, serve};
+use crate::support::{node, pass, within};
 use coordinator_intercept::{Interceptor, intercept_with};
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::{
-    Join, Joined, MembershipError, MembershipStore, Profile, async_trait,
+    Incarnation, Join, Joined, MembershipError, MembershipStore, Profile, async_trait,
 };
-use coordinator_node::{MemberId, Node};
+use coordinator_node::{MemberId, Node, ShardConfig};
 
 /// Replays each join with an empty profile, simulating a delayed request from the same process.
 struct LateJoins;
@@ -50,4 +52,21 @@ async fn a_profile_that_a_late_join_overwrote_is_announced_again() {
         }
     })
     .await;
+}
+
+/// K1, G7: a planner saw the incarnation of a late join, and recreates it after the store has lost
+/// it. The store's clock was behind in the meantime, so the member is using a lower one.
+#[tokio::test(start_paused = true)]
+async fn a_member_gets_shards_although_a_higher_incarnation_of_it_comes_back() {
+    let store = MemoryStore::new();
+    let a = node(&store, "a").await;
+    let lost = Incarnation::new(a.members().current()[0].incarnation.get() + 1_000);
+    let members = store.connect("planner").members.unwrap();
+    members.evict(&"test".into(), a.id(), lost).await.unwrap();
+
+    let log = Log::default();
+    serve(&a, &log, ShardConfig::new("orders", 2), Duration::ZERO);
+    pass(45.0).await;
+    assert_eq!(log.held_by("a"), [0, 1]);
+    assert!(a.members().current()[0].incarnation > lost);
 }

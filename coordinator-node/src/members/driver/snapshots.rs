@@ -53,6 +53,7 @@ impl Driver {
         let is_new = snapshot.versions != self.known_versions;
         self.known_versions = snapshot.versions;
         self.check_own_profile(&snapshot);
+        self.check_own_incarnation(&snapshot);
 
         // The hint delay staggers the checks across members.
         self.expiry_check_at =
@@ -95,6 +96,19 @@ impl Driver {
         let stored_version = self.stored_profile.as_ref().map(|stored| stored.version);
         if is_stale && stored_version == Some(pending.profile_version) {
             self.stored_profile = None;
+        }
+    }
+
+    /// Rejoins if the store has a higher incarnation of this member, since planners ignore all but
+    /// the highest. A planner can bring back one that the store had lost (G7), and that this member
+    /// never learned of (K1).
+    fn check_own_incarnation(&self, snapshot: &Snapshot) {
+        let Some(own) = self.incarnation() else { return };
+        let id = &self.shared.context.member_id;
+        let is_live = snapshot.live().any(|member| member.id == *id && member.incarnation == own);
+        let mut records = snapshot.members.iter().filter(|member| member.id == *id);
+        if is_live && records.any(|member| member.incarnation > own) {
+            self.shared.rejoin();
         }
     }
 

@@ -16,6 +16,8 @@ use crate::state::{HeldName, HoldKind, Process, WorldState};
 pub struct TokensRise {
     granted: BTreeMap<Key, u64>,
     joined: BTreeMap<(Group, MemberId), u64>,
+    /// The highest incarnation of each name that has sent a heartbeat.
+    used: BTreeMap<(Group, MemberId), u64>,
     instances: BTreeSet<Instance>,
     /// Lower incarnations that delayed joins created after data loss. No member may use one (K1).
     stale: BTreeSet<(Group, MemberId, u64)>,
@@ -42,7 +44,10 @@ impl Invariant for TokensRise {
                 // Only a process that has joined before can have a delayed join in flight.
                 let is_rejoin = !self.instances.insert(member.instance);
                 if is_rejoin && state.is_quarantined() && self.joined.get(&place) > Some(&number) {
-                    self.stale.insert((place.0, place.1, number));
+                    // The member can't exceed an incarnation that it never learned of.
+                    if self.used.get(&place) >= Some(&number) {
+                        self.stale.insert((place.0, place.1, number));
+                    }
                     return Ok(());
                 }
                 rises(&mut self.joined, place, number, id)
@@ -50,6 +55,8 @@ impl Invariant for TokensRise {
             // A repeated join also extends a record, but only a heartbeat advances `beat`.
             Observation::Recorded(group, member, false) if member.beat > 0 => {
                 let (id, number) = (&member.id, member.incarnation.get());
+                let highest = self.used.entry((group.clone(), id.clone())).or_default();
+                *highest = number.max(*highest);
                 let used = (group.clone(), id.clone(), number);
                 ensure(!self.stale.contains(&used), || {
                     format!("{id} used #{number}, which is lower than an earlier incarnation")
@@ -139,6 +146,7 @@ mod tests {
         let quarantined = || {
             let mut stage = Stage::new(TokensRise::default());
             stage.ok(recorded(1, 5, None));
+            stage.ok(recorded(1, 5, Some(1)));
             stage.state.data_lost = Some(stage.state.now);
             stage
         };
@@ -147,6 +155,17 @@ mod tests {
         stage.ok(recorded(1, 4, None));
         stage.ok(recorded(1, 4, Some(0)));
         stage.bad(recorded(1, 4, Some(1)));
+    }
+
+    #[test]
+    fn a_rejoin_during_a_quarantine_may_be_lower_than_an_unused_incarnation() {
+        let mut stage = Stage::new(TokensRise::default());
+        stage.ok(recorded(1, 5, None));
+        stage.state.data_lost = Some(stage.state.now);
+        stage.ok(recorded(1, 4, None));
+        stage.ok(recorded(1, 4, Some(1)));
+        stage.ok(recorded(1, 3, None));
+        stage.bad(recorded(1, 3, Some(2)));
     }
 
     #[test]
