@@ -18,6 +18,7 @@ pub(crate) mod local_claims;
 pub(crate) mod logins;
 pub(crate) mod member_name;
 pub(crate) mod opened_store;
+pub(crate) mod outage_report;
 pub(crate) mod pages;
 pub(crate) mod polling;
 pub(crate) mod portable;
@@ -30,6 +31,7 @@ pub(crate) mod send_queue;
 pub(crate) mod shared_reads;
 pub(crate) mod source_record;
 pub(crate) mod spans;
+pub(crate) mod store_activity;
 #[cfg(feature = "postgres")]
 pub(crate) mod table_records;
 pub(crate) mod tasks;

@@ -11,6 +11,7 @@ mod concurrency;
 mod control;
 mod early;
 mod known;
+pub(crate) mod outage;
 mod outcome;
 mod plan;
 pub(crate) mod poller;

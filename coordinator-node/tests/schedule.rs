@@ -9,6 +9,7 @@ mod fleet;
 mod minimal_store;
 mod names;
 mod operators;
+mod outages;
 mod random;
 mod recovery;
 mod regressions;

@@ -1,5 +1,6 @@
 //! Drives the membership state machine against a membership store.
 
+mod outages;
 mod requests;
 mod snapshots;
 mod startup;
@@ -21,6 +22,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::oneshot;
 use tracing::{debug, info, trace, warn};
 
+use outages::Outages;
 use requests::Reply;
 
 use super::{Membership, MembershipRequest, MembershipState, TrustedIncarnation};
@@ -62,6 +64,7 @@ pub(super) struct Driver {
     /// failed check for that.
     expiry_check_at: Option<Moment>,
     reading_snapshot: bool,
+    outages: Outages,
     done: bool,
 }
 
@@ -100,6 +103,7 @@ impl Driver {
             hint_delay: Duration::ZERO,
             expiry_check_at: None,
             reading_snapshot: false,
+            outages: Outages::default(),
             done: false,
             shared,
         }

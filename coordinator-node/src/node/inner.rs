@@ -26,6 +26,8 @@ use crate::runtime::opened_store::StoreHandle;
 use crate::runtime::portable::{sleep, timeout};
 use crate::runtime::tasks::{Ended, Handle};
 #[cfg(feature = "schedule")]
+use crate::schedule::outage::Findings;
+#[cfg(feature = "schedule")]
 use crate::schedule::poller::Poller;
 use crate::shards::failing::FailingWork;
 use crate::shards::keyspace::Keyspaces;
@@ -60,6 +62,8 @@ pub(crate) struct NodeServices {
     store: StoreHandle,
     #[cfg(feature = "schedule")]
     pub(crate) schedules: Arc<Poller>,
+    #[cfg(feature = "schedule")]
+    pub(crate) outages: Arc<Findings>,
 }
 
 impl Deref for NodeInner {
@@ -96,6 +100,8 @@ impl NodeInner {
             store,
             #[cfg(feature = "schedule")]
             schedules: Poller::new(),
+            #[cfg(feature = "schedule")]
+            outages: Arc::default(),
         };
         services.start_history();
         if services.context.drain_requested.is_some() {

@@ -32,6 +32,7 @@ use crate::runtime::portable::{Home, portable};
 use crate::runtime::quarantine::Quarantine;
 use crate::runtime::recovery::Recoveries;
 use crate::runtime::shared_reads::SharedReads;
+use crate::runtime::store_activity::StoreActivity;
 use crate::runtime::tasks::{Tasks, TokioExecutor};
 
 /// The default drain timeout.
@@ -105,6 +106,7 @@ pub(crate) struct Context {
     pub(crate) recoveries: Arc<Recoveries>,
     pub(crate) logins: Logins,
     pub(crate) quarantine: Arc<Quarantine>,
+    pub(crate) activity: Mutex<StoreActivity>,
     /// Limits the checkpoint requests in flight for items.
     pub(crate) item_checkpoints: Semaphore,
     /// Limits the reads in flight for semaphores and read-write locks.
@@ -175,6 +177,7 @@ impl Context {
             failures,
             recoveries: Arc::new(Recoveries::new(clock.clone())),
             quarantine: Arc::new(Quarantine::new(clock.clone())),
+            activity: Mutex::default(),
             logins: Logins::new(clock),
             item_checkpoints: Semaphore::new(MAX_ITEM_CHECKPOINT_REQUESTS),
             slot_reads: Semaphore::new(MAX_SLOT_READS),

@@ -114,6 +114,8 @@ pub(super) struct Plan<'a> {
     pub(super) record: Record,
     /// When this member last had to wait long for other runs to start.
     pub(super) busy_until: Option<Timestamp>,
+    /// Whether an attempt was given up that the members' outage reports could clear (J11).
+    pub(super) needs_reports: bool,
     /// Held back until [`Self::log_warnings`], because a standby discards its changes.
     warnings: Vec<String>,
     /// Held back until [`Self::take_failures`], for the same reason.
@@ -122,7 +124,14 @@ pub(super) struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     pub(super) fn new(definition: &'a Definition, record: Record) -> Self {
-        Self { definition, record, busy_until: None, warnings: Vec::new(), failures: Vec::new() }
+        Self {
+            definition,
+            record,
+            busy_until: None,
+            needs_reports: false,
+            warnings: Vec::new(),
+            failures: Vec::new(),
+        }
     }
 
     /// Applies operators' requests and records the due times that won't run (J4). Returns the

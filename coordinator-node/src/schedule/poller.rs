@@ -122,7 +122,11 @@ impl Reading {
     }
 }
 
-fn timestamp(unix_millis: u64) -> Timestamp {
+pub(crate) fn unix_millis(time: Timestamp) -> u64 {
+    u64::try_from(time.as_millisecond()).unwrap_or(0)
+}
+
+pub(crate) fn timestamp(unix_millis: u64) -> Timestamp {
     Timestamp::from_millisecond(unix_millis.cast_signed()).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
@@ -208,6 +212,8 @@ impl Poller {
             match call_within(request_timeout(&context), read).await {
                 Ok(Ok(reading)) => {
                     recovery.succeeded();
+                    let StoreTime { intact_since, unix_millis, .. } = reading.time;
+                    context.activity.lock().record(intact_since, unix_millis, context.steady());
                     warn_about_skew(&context, &reading, &mut is_skewed);
                     let reading = Arc::new(reading);
                     previous = Some(reading.clone());

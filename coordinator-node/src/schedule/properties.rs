@@ -66,7 +66,7 @@ pub(crate) fn record(input: &[u8]) -> Option<()> {
         instance: "a".into(),
         ttl: Duration::from_secs(10),
     };
-    let mut plan = Plan::recover(&definition, Some(record), false, &view, view.now);
+    let mut plan = Plan::recover(&definition, Some(record), false, &view, view.now, None);
     if let Some(attempt) = plan.advance(&view) {
         plan.start(&attempt, 1, view.now);
         plan.finish(&Ending::new(Outcome::Failed, "failed"), Some(view.now));

@@ -14,6 +14,8 @@ pub(super) enum Work {
     UpdateRecord,
     /// There is work, but it is left to a live member that has a different expression (J5).
     LeftToRival,
+    /// A run's fate depends on outage reports that may still arrive (J11).
+    AwaitReports,
     /// Nothing is due, although it may be worth holding the lease ahead of the next run.
     Nothing(Option<EarlyStart>),
 }
@@ -80,7 +82,7 @@ impl Outlook {
     pub(super) fn next_step(&self) -> Step {
         match self.work {
             Work::StartRun | Work::UpdateRecord => Step::Compete,
-            Work::LeftToRival => Step::Postpone,
+            Work::LeftToRival | Work::AwaitReports => Step::Postpone,
             Work::Nothing(Some(early)) if early.at <= self.now => match self.capacity {
                 Capacity::Available => Step::HoldEarly,
                 Capacity::Overloaded => Step::Postpone,

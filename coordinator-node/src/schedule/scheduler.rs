@@ -18,6 +18,7 @@ use tracing::debug;
 use super::catalog::{Origin, Table};
 use super::concurrency::RunPermit;
 use super::known::KnownRecord;
+use super::outage::Finding;
 use super::plan::{Definition, Plan, earlier};
 use super::poller::{Subscription, View, request_timeout};
 use super::record::{Attempt, Record, SHARD};
@@ -88,14 +89,43 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Returns the plan that a term would start with, given the stored record.
-    pub(super) fn recover(&self, stored: Option<&Record>, view: &View) -> Plan<'_> {
+    /// Returns the plan that a term would start with, given the stored record. Returns `None` if
+    /// it is too early to give up a run, because members may still report on an outage (J11).
+    pub(super) async fn recover(&self, stored: Option<&Record>, view: &View) -> Option<Plan<'_>> {
+        let intact_since = match (self.plan(stored, view, None), view.intact_since) {
+            (plan, Some(intact_since)) if plan.needs_reports => intact_since,
+            (plan, _) => return Some(plan),
+        };
+        // Waiting must not delay the first run that is due after the outage.
+        let next_due = self.definition.calendar.next_after(intact_since);
+        let can_wait = next_due.is_none_or(|due| view.now < due);
+        let finding = self.node.outages.get(&self.node.context, intact_since, view.now);
+        let quiet_after = match Precompiled::new(finding).await {
+            Finding::QuietAfter(time) => Some(time),
+            Finding::Pending if can_wait => return None,
+            Finding::Pending | Finding::Inconclusive => None,
+        };
+        Some(self.plan(stored, view, quiet_after))
+    }
+
+    pub(super) fn plan(
+        &self,
+        stored: Option<&Record>,
+        view: &View,
+        quiet_after: Option<Timestamp>,
+    ) -> Plan<'_> {
         self.first_read.lock().get_or_insert(view.now);
         let mut known = self.known_record.lock();
         let rolled_back = known.observe(&self.definition.name, stored, view);
         let started = earlier(view.now, self.started.elapsed());
-        let mut plan =
-            Plan::recover(&self.definition, known.record.clone(), rolled_back, view, started);
+        let mut plan = Plan::recover(
+            &self.definition,
+            known.record.clone(),
+            rolled_back,
+            view,
+            started,
+            quiet_after,
+        );
         plan.busy_until = self.busy_until(view);
         plan
     }

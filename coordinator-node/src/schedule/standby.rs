@@ -223,14 +223,17 @@ impl<'a> Standby<'a> {
         let defers = self.has_rival(stored).await && overdue_at.is_some_and(|at| view.now < at);
         let is_contested = self.is_contested(stored);
 
-        let mut plan = scheduler.recover(stored, view);
+        let next_due = || definition.calendar.next_after(view.now);
+        let Some(mut plan) = scheduler.recover(stored, view).await else {
+            let (work, deadline) = (Work::AwaitReports, next_due());
+            return Outlook { now: view.now, work, deadline, capacity, is_contested };
+        };
         let attempt = plan.advance(view);
         let must_describe = !self.has_described
             && plan.record.ledger.description != definition.settings.description;
         self.has_described = true;
         let is_up_to_date = stored == Some(&plan.record) && !must_describe;
 
-        let next_due = || definition.calendar.next_after(view.now);
         let (work, deadline) = match attempt {
             None if is_up_to_date => {
                 plan.log_warnings();

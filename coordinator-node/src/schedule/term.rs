@@ -15,10 +15,11 @@ use tracing::{debug, info, warn};
 use super::attempt::{self, ScheduledRun};
 use super::concurrency::RunPermit;
 use super::early::EarlyHold;
+use super::outage::RECHECK_INTERVAL;
 use super::outcome::Outcome;
 use super::plan::{Ending, Plan, later};
-use super::poller::View;
-use super::record::Attempt;
+use super::poller::{View, unix_millis};
+use super::record::{Attempt, Record};
 use super::report::RunEntry;
 use super::scheduler::{FailureHook, Fitness, Scheduler, Tenure};
 use super::writer::Writer;
@@ -80,8 +81,12 @@ impl<'a> Term<'a> {
         let Some(view) = lease.until_drain(view_for_attempt(scheduler)).await else {
             return Ok(());
         };
-        let mut view = view?;
-        let mut plan = scheduler.recover(stored.as_ref(), &view);
+        let (mut plan, mut view) = tokio::select! {
+            biased;
+            recovered = self.recover(stored, view?) => recovered?,
+            () = lease.draining() => return Ok(()),
+            () = scheduler.stop.clone() => return Ok(()),
+        };
 
         let mut logged_status = String::new();
         let mut run_permit = match &mut self.tenure {
@@ -108,7 +113,7 @@ impl<'a> Term<'a> {
                     view = fresh_view;
                     continue;
                 }
-                self.run(&mut plan, attempt, view.now, &work).await?;
+                self.run(&mut plan, attempt, &view, &work).await?;
             }
             run_permit = None;
             self.writer.save(&mut plan.record).await?;
@@ -148,6 +153,29 @@ impl<'a> Term<'a> {
             self.writer.flush(plan.record).await;
         }
         self.fitness
+    }
+
+    /// Returns the plan for this term and the latest view, after any wait for outage reports (J11).
+    fn recover(
+        &mut self,
+        stored: Option<Record>,
+        mut view: View,
+    ) -> Precompiled<'_, Result<(Plan<'a>, View), BoxError>> {
+        Precompiled::new(async move {
+            let scheduler = self.scheduler;
+            // A later loss can't hide a run, because this member holds the lease (J6).
+            let intact_since = view.intact_since;
+            loop {
+                let at_start = View { intact_since, ..view };
+                if let Some(plan) = scheduler.recover(stored.as_ref(), &at_start).await {
+                    return Ok((plan, view));
+                }
+                if let Tenure::OneAttempt { start_permit, .. } = &mut self.tenure {
+                    *start_permit = None;
+                }
+                view = self.wait(Some(later(view.now, RECHECK_INTERVAL)), view).await?;
+            }
+        })
     }
 
     /// Returns whether to wait for the next attempt instead of releasing the lease.
@@ -203,15 +231,20 @@ impl<'a> Term<'a> {
         &mut self,
         plan: &mut Plan<'_>,
         attempt: &Attempt,
-        now: Timestamp,
+        view: &View,
         work: impl FnOnce(ScheduledRun) -> Fut,
     ) -> WorkResult {
+        let now = view.now;
         if let Tenure::OneAttempt { slot, .. } = &mut self.tenure {
             *slot = None;
         }
         let mut undo = plan.record.clone();
         let timer = Instant::now();
         plan.start(attempt, self.writer.token().get(), now);
+        // This precedes the save, so that no outage report can omit a start that is lost (J11).
+        let context = &self.scheduler.node.context;
+        let identity = view.intact_since.map(unix_millis);
+        context.activity.lock().record(identity, unix_millis(now), context.steady());
         // The store must confirm the start before the work begins (J1).
         self.writer.save_start(&mut plan.record, &mut undo).await?;
         self.lease.run(async {}).await?;

@@ -71,8 +71,10 @@ async fn a_run_due_around_an_empty_restart_is_started_or_reported() {
                 if idempotent { mode(node).retry_interrupted() } else { mode(node) }
             };
             fleet.start_with("a", schedule, succeed).await;
+            let _lost = fleet.node("lost").await;
             fleet.until(30.0).await;
             fleet.store.stop();
+            fleet.store.link("lost").crash();
             fleet.until(restart).await;
             fleet.store.forget_everything();
             fleet.store.start();
@@ -96,6 +98,7 @@ async fn an_unknown_run_is_retried_once_on_request() {
             }
             fleet.until(30.0).await;
             fleet.store.stop();
+            fleet.store.link("b").crash();
             fleet.until(70.0).await;
             fleet.store.forget_everything();
             fleet.until(119.0).await;

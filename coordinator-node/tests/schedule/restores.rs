@@ -50,7 +50,7 @@ async fn new_members_do_not_repeat_the_run() {
 /// J3, I9: a handoff only proves that nobody else holds the lease.
 #[tokio::test(start_paused = true)]
 async fn a_handoff_during_the_quarantine_does_not_repeat_the_run() {
-    for mode in DAILY_MODES {
+    for (mode, is_standing) in DAILY_MODES.into_iter().zip([true, false]) {
         let fleet = Fleet::at(BEFORE_MIDNIGHT);
         let snapshot = snapshot_before_run(&fleet, mode, 30.0).await;
         let holder = fleet.node("holder").await;
@@ -63,6 +63,10 @@ async fn a_handoff_during_the_quarantine_does_not_repeat_the_run() {
         term.resign().await.unwrap();
         fleet.until(85.0).await;
         assert!(fleet.store.quarantine().is_some());
+        assert_eq!(fleet.report().await.leader.is_some(), is_standing);
+        // The successor waits for outage reports until the quarantine ends (J11).
+        assert_eq!(fleet.history().await, [""; 0]);
+        fleet.until(105.0).await;
         assert_not_repeated(&fleet).await;
     }
 }
@@ -80,8 +84,9 @@ async fn the_lossless_promise_does_not_repeat_the_run() {
         fleet.store.link("old").crash();
         fleet.store.fail_over(snapshot);
         start_new_members(&fleet, mode).await;
-        fleet.until(80.0).await;
+        fleet.until(75.0).await;
         assert_eq!(fleet.store.quarantine(), None);
+        fleet.until(85.0).await;
         assert_not_repeated(&fleet).await;
     }
 }

@@ -24,7 +24,7 @@ use crate::store::{Kind, output_of};
 
 /// Measures the seconds without work after each fault, and the cost of an idle process
 ///
-/// Fails if anything has two holders, or a job runs twice.
+/// Fails if anything has two holders, or a job runs twice or not at all.
 #[derive(Parser)]
 #[command(name = "cargo xtask bench availability")]
 struct Options {
@@ -76,6 +76,7 @@ pub fn run() -> Result<()> {
         return Ok(());
     }
     let mut failures = 0;
+    let mut lost_runs = 0;
     if options.only != Some(Table::Idle) {
         let scenarios = options.scenarios(&stores);
         let results = concurrently(&scenarios, options.jobs, |&(kind, fault)| {
@@ -83,7 +84,10 @@ pub fn run() -> Result<()> {
             log(&format!("{} {}", name_of(&kind), name_of(&fault)), row.map(|it| vec![it]))
         });
         failures += results.iter().filter(|it| it.is_none()).count();
+        let cells = results.iter().flatten().flatten().flatten();
+        lost_runs = cells.filter(|cell| *cell == scenario::LOST).count();
         print_table(&version, scenario::LEGEND, scenario::HEADER, results);
+        println!("\nLost runs: {lost_runs}");
     }
     if options.only.map_or(options.faults.is_empty(), |it| it == Table::Idle) {
         stores.retain(|kind| !matches!(kind, Kind::Etcd | Kind::RedisInMemory));
@@ -95,6 +99,7 @@ pub fn run() -> Result<()> {
         print_table(&version, idle::LEGEND, idle::HEADER, results);
     }
     ensure!(failures == 0, "{failures} of the scenarios failed");
+    ensure!(lost_runs == 0, "{lost_runs} of the scheduled runs never started");
     Ok(())
 }
 

@@ -16,6 +16,7 @@
 //! | [`quarantine`] | none; each store is tested on a real server | 1/2 of the TTL |
 //! | [`max_ttl`] | none; each store is tested on a real server | 1/2 of the lower `max_ttl` |
 //! | [`due_run`] | none; schedules are simulated | 1/2 of the TTL |
+//! | [`restart`] | none; schedules are simulated | none |
 //! | [`releaser`] | none; `exec` is tested with real processes | the TTL |
 //!
 //! The models supply the store, the network, the clock and the faults. Time advances one unit at a
@@ -72,6 +73,7 @@ mod outline;
 mod prefixes;
 pub mod quarantine;
 pub mod releaser;
+pub mod restart;
 pub mod scopes;
 pub mod takeover;
 pub mod vote;

@@ -71,6 +71,8 @@ pub struct Timing {
     pub writers: usize,
     /// When the world's schedule is due, if it has one.
     pub schedule: Option<Cadence>,
+    /// The longest one-way message delay without a fault, if the world has a schedule.
+    pub latency: Duration,
 }
 
 impl Default for Timing {
@@ -95,6 +97,7 @@ impl Default for Timing {
             queue: Duration::ZERO,
             writers: 0,
             schedule: None,
+            latency: Duration::ZERO,
         }
     }
 }

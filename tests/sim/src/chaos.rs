@@ -133,6 +133,12 @@ impl Chaos {
         active.any(|fault| fault.class == class && (!class.has_host() || fault.host == host))
     }
 
+    /// Returns whether a fault other than this one keeps the store down.
+    fn is_down_without(&self, fault: Fault) -> bool {
+        let mut others = self.active.iter().filter(|it| it.number != fault.number);
+        others.any(|it| matches!(it.class, Class::StoreOutage | Class::StoreReplaced))
+    }
+
     /// Applies a fault. Returns whether it had any effect.
     fn act(&mut self, fleet: &mut Fleet, fault: Fault) -> bool {
         let Fault { at, lasting, class, host, degree, .. } = fault;
@@ -212,6 +218,7 @@ impl Chaos {
             | Class::StoreRestart
             | Class::StoreDataLoss
             | Class::FailOver
+            | Class::StoreReplaced
             | Class::RecordDeleted
             | Class::WallForward
             | Class::WallBack => self.act_on_store(fleet, fault),
@@ -220,10 +227,7 @@ impl Chaos {
 
     fn act_on_store(&mut self, fleet: &Fleet, fault: Fault) -> bool {
         let store = &fleet.store;
-        let down = self
-            .active
-            .iter()
-            .any(|it| it.class == Class::StoreOutage && it.number != fault.number);
+        let down = self.is_down_without(fault);
         match fault.class {
             Class::BusSplit => {
                 let all: Vec<usize> = (0..fleet.len()).collect();
@@ -235,7 +239,7 @@ impl Chaos {
                 };
                 store.partition(&names(&one), &names(&other));
             }
-            Class::StoreOutage => store.stop(),
+            Class::StoreOutage | Class::StoreReplaced => store.stop(),
             // A store that is down cannot restart.
             Class::StoreRestart | Class::StoreDataLoss if down => return false,
             Class::StoreRestart => store.restart(),
@@ -276,11 +280,16 @@ impl Chaos {
             Class::LateRequests if !self.is_on(class, host) => fleet.late_requests.end(host),
             Class::MemberWall => fleet.link(host).wall_step(-self.wall_offset(fault.degree)),
             Class::BusSplit if !self.is_on(class, host) => fleet.store.heal_partitions(),
-            Class::StoreOutage if !self.is_on(class, host) => fleet.store.start(),
+            Class::StoreOutage if !self.is_down_without(fault) => fleet.store.start(),
+            Class::StoreReplaced if self.is_down_without(fault) => {}
+            Class::StoreReplaced if fault.degree < 0.5 => {
+                fleet.store.fail_over(fleet.store.replica());
+            }
+            Class::StoreReplaced => fleet.store.forget_everything(),
             Class::StoreSilent => self.set_links(fleet),
             Class::FailOver => {
                 let replica = self.replicas.remove(&fault.number);
-                if let Some(replica) = replica.filter(|_| !self.is_on(Class::StoreOutage, 0)) {
+                if let Some(replica) = replica.filter(|_| !self.is_down_without(fault)) {
                     fleet.store.fail_over(replica);
                 }
             }

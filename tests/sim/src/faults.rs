@@ -56,6 +56,8 @@ pub enum Class {
     StoreDataLoss,
     /// A replica takes over without the latest writes.
     FailOver,
+    /// The store is down for a while, and returns with a new identity and all or none of its data.
+    StoreReplaced,
     /// A member's record is deleted.
     RecordDeleted,
     /// Calls are dropped before they return.
@@ -96,7 +98,7 @@ pub enum Class {
 
 impl Class {
     /// All classes.
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 41] = [
         Self::Crash,
         Self::RestartSameId,
         Self::RestartNewId,
@@ -119,6 +121,7 @@ impl Class {
         Self::StoreRestart,
         Self::StoreDataLoss,
         Self::FailOver,
+        Self::StoreReplaced,
         Self::RecordDeleted,
         Self::CancelledCall,
         Self::ClockRate,
@@ -164,6 +167,7 @@ impl Class {
             Self::StoreRestart => "store restart",
             Self::StoreDataLoss => "store restart with data loss",
             Self::FailOver => "store failover, latest writes lost",
+            Self::StoreReplaced => "store outage, new identity",
             Self::RecordDeleted => "record deleted",
             Self::CancelledCall => "canceled call",
             Self::ClockRate => "clock rate",
@@ -195,6 +199,7 @@ impl Class {
                 | Self::StoreRestart
                 | Self::StoreDataLoss
                 | Self::FailOver
+                | Self::StoreReplaced
                 | Self::WallForward
                 | Self::WallBack
                 | Self::MassJoin
@@ -223,6 +228,7 @@ impl Class {
             Self::Crash | Self::Leave | Self::Pause | Self::Partition | Self::HalfOpen => 0.05..3.0,
             Self::StoreOutage | Self::StoreSilent => 0.05..1.5,
             Self::FailOver => 0.02..0.6,
+            Self::StoreReplaced => 0.02..3.0,
             Self::MassJoin | Self::MassLeave => 1.0..4.0,
             Self::ClockRate => 2.0..10.0,
             Self::WedgedWork | Self::CancelledCall | Self::LateRequests => 0.5..4.0,
@@ -378,6 +384,7 @@ struct FaultBudget {
     set_back: Duration,
     rolling_until: Duration,
     failing_over_until: Duration,
+    recovering_until: Duration,
 }
 
 impl FaultBudget {
@@ -412,6 +419,15 @@ impl FaultBudget {
                 let allowed = fault.at > self.failing_over_until;
                 if allowed {
                     self.failing_over_until = fault.at + fault.lasting;
+                }
+                allowed
+            }
+            // Let the fleet recover, so that it must keep the next restart's runs too (J11).
+            Class::StoreReplaced => {
+                let allowed = fault.at > self.recovering_until;
+                if allowed {
+                    self.recovering_until =
+                        fault.at + fault.lasting + timing.max_ttl + timing.ttl * 2;
                 }
                 allowed
             }

@@ -48,6 +48,7 @@ mod positions_never_go_back;
 mod quarantine_kept;
 mod released_after_stop;
 mod reset_kept;
+mod restart_survived;
 mod rolling_moves_nothing;
 mod shutdown_bounded;
 mod starts_once;
@@ -111,6 +112,7 @@ invariants! {
     quarantine_kept::QuarantineKept,
     released_after_stop::ReleasedAfterStop,
     reset_kept::ResetKept,
+    restart_survived::RestartSurvived,
     rolling_moves_nothing::RollingMovesNothing,
     shutdown_bounded::ShutdownBounded,
     starts_once::StartsOnce,

@@ -73,5 +73,6 @@ pub mod run;
 pub mod schedule;
 pub mod shrink;
 pub mod state;
+mod strangers;
 pub mod trace;
 pub mod worlds;

@@ -22,6 +22,7 @@ tests! {
     silent_connections_stop_nothing_on_postgres: silent_connections_stop_nothing(Postgres);
     silent_connections_stop_nothing_on_redis: silent_connections_stop_nothing(Redis);
     a_job_runs_once_after_redis_restarts_empty: a_due_job_runs_once(RedisInMemory, Restart);
+    a_long_redis_restart_loses_no_run: a_long_restart_loses_no_run(Redis);
     a_leader_hands_off_after_redis_restarts: a_leader_hands_off_in_a_quarantine(Redis, Restart);
     candidates_outlast_a_revoked_privilege_on_postgres: candidates_outlast_a_revoked_privilege(Postgres);
     the_promise_shortens_a_postgres_failover: the_promise_shortens_the_quarantine(Postgres, Failover);

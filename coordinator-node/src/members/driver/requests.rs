@@ -2,8 +2,9 @@
 
 use std::future::Future;
 
-use coordinator_core::{Heartbeat, Incarnation, Join, MembershipError, Moment};
+use coordinator_core::{Heartbeat, Incarnation, Join, Joined, MembershipError, Moment};
 
+use super::outages::Reachability;
 use super::{Driver, StoredProfile};
 use crate::runtime::logins::Request;
 
@@ -35,7 +36,12 @@ impl Driver {
             }
         };
         self.request(now, "join", call, move |driver, response| {
+            let store = match &response {
+                Ok(Joined::Member { memory, .. }) => Reachability::Reached(memory.clone()),
+                Ok(Joined::Taken(_)) | Err(_) => Reachability::Unclear,
+            };
             driver.on_join_response(request, profile_version, response);
+            driver.track_outage(now, store, true);
         });
     }
 
@@ -63,6 +69,7 @@ impl Driver {
             let pending = self.shared.pending.lock();
             heartbeat.wants_reports = pending.planners > 0;
             heartbeat.report = pending.report_of(incarnation);
+            heartbeat.report.extend(self.outages.report());
             let current_profile = identity
                 .map(|identity| StoredProfile { identity, version: pending.profile_version });
             let is_new = current_profile != self.stored_profile;
@@ -72,7 +79,10 @@ impl Driver {
         let store = self.store.clone();
         let call = async move { store.heartbeat(&heartbeat).await };
         self.request(now, "send a heartbeat to", call, move |driver, response| {
+            let store = Reachability::of(&response);
+            let is_current = driver.incarnation() == Some(incarnation);
             driver.on_heartbeat_response(request, incarnation, sent_profile_version, response);
+            driver.track_outage(now, store, is_current);
         });
     }
 

@@ -54,6 +54,7 @@ impl Driver {
         self.known_versions = snapshot.versions;
         self.check_own_profile(&snapshot);
         self.check_own_incarnation(&snapshot);
+        self.outages.observe(&snapshot, self.shared.context.steady());
 
         // The hint delay staggers the checks across members.
         self.expiry_check_at =

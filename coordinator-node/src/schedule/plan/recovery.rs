@@ -21,13 +21,15 @@ const MAX_INHERITED_DELAY: Duration = Duration::from_hours(2);
 
 impl<'a> Plan<'a> {
     /// Returns the plan for a new term. `started` is when this member began running the schedule,
-    /// and `rolled_back` is whether it has seen the store lose a version of the record.
+    /// and `rolled_back` is whether it has seen the store lose a version of the record. No attempt
+    /// started between `quiet_after` and the store's latest data loss (J11).
     pub(in crate::schedule) fn recover(
         definition: &'a Definition,
         record: Option<Record>,
         rolled_back: bool,
         view: &View,
         started: Timestamp,
+        quiet_after: Option<Timestamp>,
     ) -> Self {
         let mut record = record.unwrap_or_else(|| new_record(definition, view, started));
         let doubt = record.ledger.doubt.take();
@@ -38,6 +40,11 @@ impl<'a> Plan<'a> {
         let reported = view.intact_since.filter(|at| Some(*at) != plan.record.ledger.intact_since);
         let lost_at =
             reported.or(rolled_back.then_some(view.now)).max(doubt.map(|doubt| doubt.until));
+        // The reports don't cover the store that a record was imported from.
+        let unknown_until = match reported.and(quiet_after) {
+            Some(at) => lost_at.min(Some(at)).max(doubt.map(|doubt| doubt.until)),
+            None => lost_at,
+        };
 
         plan.close_abandoned_attempt();
         if plan.record.is_legacy() {
@@ -46,13 +53,16 @@ impl<'a> Plan<'a> {
         if definition.matches(&plan.record) {
             plan.adopt_local_tzdata(view.now);
         } else {
-            plan.adopt_expression(view.now, started, lost_at);
+            plan.adopt_expression(view.now, started, unknown_until);
         }
         if let Some(at) = definition.settings.starts_after {
             plan.skip(at.min(view.now), "the job had another name at the time");
         }
-        if let Some(lost_at) = lost_at {
-            plan.account_for_data_loss(lost_at.min(view.now), view);
+        if let Some((lost_at, until)) = lost_at.zip(unknown_until) {
+            let unknown =
+                plan.account_for_data_loss(lost_at.min(view.now), until.min(view.now), view);
+            plan.needs_reports = reported.is_some() && !unknown.is_empty();
+            plan.give_up_unknown(unknown, view.now);
         }
         plan
     }
@@ -141,11 +151,17 @@ impl<'a> Plan<'a> {
         self.move_to(after.max(self.record.after));
     }
 
-    /// Gives up every attempt that another member could have started before `lost_at` (J3).
-    fn account_for_data_loss(&mut self, lost_at: Timestamp, view: &View) {
+    /// Removes and returns every attempt that another member could have started by `until` (J3).
+    /// A manual run can start before its request's time, so it is doubtful up to `lost_at`.
+    fn account_for_data_loss(
+        &mut self,
+        lost_at: Timestamp,
+        until: Timestamp,
+        view: &View,
+    ) -> Vec<Entry> {
         let ledger = &mut self.record.ledger;
         let mut unknown = Vec::new();
-        if let Some(retry) = ledger.retry.take_if(|retry| retry.not_before <= lost_at) {
+        if let Some(retry) = ledger.retry.take_if(|retry| retry.not_before <= until) {
             unknown.push(retry.entry(Outcome::Unknown));
         }
 
@@ -159,18 +175,21 @@ impl<'a> Plan<'a> {
 
         let requests = ledger.requests.merge(view.requests);
         let until = match requests.pause {
-            Some(paused_at) if requests.is_paused() => paused_at.min(lost_at),
-            Some(_) | None => lost_at,
+            Some(paused_at) if requests.is_paused() => paused_at.min(until),
+            Some(_) | None => until,
         };
         if let Some(entry) = self.pending(&self.definition.calendar, until, Outcome::Unknown) {
             self.move_to(entry.last_due());
             unknown.push(entry);
         }
+        unknown
+    }
 
+    fn give_up_unknown(&mut self, unknown: Vec<Entry>, now: Timestamp) {
         for entry in unknown {
             self.drop_retry(DATA_LOSS);
             self.report(Entry { detail: Some(DATA_LOSS.into()), ..entry.clone() });
-            self.record.ledger.retry = self.retry_after_data_loss(&entry, view.now);
+            self.record.ledger.retry = self.retry_after_data_loss(&entry, now);
             self.record.ledger.last_outcome = Some(Outcome::Unknown);
             self.add_unstarted(entry, DATA_LOSS);
         }

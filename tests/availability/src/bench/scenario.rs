@@ -19,6 +19,9 @@ pub(super) const HEADER: &str =
     "| Store | Fault | Store down | Leaders | Shards | New lock | `--every` | `cron` |
 |---|---|--:|--:|--:|--:|--:|--:|";
 
+/// The cell for a run that never starts.
+pub(super) const LOST: &str = "lost";
+
 const ELECTIONS: [&str; 3] = ["first", "second", "third"];
 const NEW_LOCK: &str = "new";
 /// Spreads the leaders over a renewal cycle of 1 s or 3.3 s.
@@ -118,7 +121,7 @@ fn cells(fleet: &Fleet, work: &Work, outage: Outage) -> Result<Vec<Option<String
     for job in &jobs.names {
         cells.push(match history.start_of(job) {
             Some(start) => Some(seconds(start - outage.end.max(jobs.due))),
-            None => fleet.is_given_up(job)?.then(|| "lost".to_owned()),
+            None => fleet.is_given_up(job)?.then(|| LOST.to_owned()),
         });
     }
     Ok(cells)

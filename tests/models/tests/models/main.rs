@@ -9,6 +9,7 @@ mod late_acquire;
 mod max_ttl;
 mod quarantine;
 mod releaser;
+mod restart;
 
 use coordinator_models::lease::{Defect, Election, Faults};
 use coordinator_models::takeover::{self, Closes, Policy, Takeover};

@@ -6,6 +6,7 @@ use super::{Invariant, Verdict, ensure};
 use crate::observation::Observation;
 use crate::schedule::Saved;
 use crate::state::WorldState;
+use crate::strangers::Strangers;
 
 /// A schedule's history accounts for every due time, and never claims that a run which started was
 /// skipped.
@@ -15,6 +16,7 @@ use crate::state::WorldState;
 #[derive(Debug, Default)]
 pub struct DueAccounted {
     started: BTreeSet<Duration>,
+    strangers: Strangers,
 }
 
 impl Invariant for DueAccounted {
@@ -23,6 +25,7 @@ impl Invariant for DueAccounted {
     }
 
     fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
+        self.strangers.observe(state, observation);
         if let Observation::Runs(_, due, _) = observation {
             self.started.insert(*due);
         }
@@ -38,7 +41,10 @@ impl Invariant for DueAccounted {
             ensure(outcomes.len() == 1, || {
                 format!("the run due at {due:?} is recorded as {outcomes:?}")
             })?;
-            ensure(outcomes != ["skipped"] || !self.started.contains(&due), || {
+            // A leader can't account for a run that it had no way to learn of (J11).
+            let is_known =
+                self.started.contains(&due) && self.strangers.unaware_of((due, 1)).next().is_none();
+            ensure(outcomes != ["skipped"] || !is_known, || {
                 format!("the run due at {due:?} started, but is recorded as skipped")
             })?;
         }

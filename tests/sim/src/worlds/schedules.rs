@@ -16,8 +16,11 @@ use super::{HostPlan, ProcessContext, ProcessTask, World};
 
 /// Larger fleets only add standbys.
 const MAX_MEMBERS: usize = 5;
-/// Faults that a leader can keep its lease through.
-const STORE: [(Class, u32); 4] = [
+/// A restart that usually outlasts every lease.
+const RESTART: (Class, u32) = (Class::StoreReplaced, 3);
+/// Faults that leave the members alone.
+const STORE: [(Class, u32); 5] = [
+    RESTART,
     (Class::StoreOutage, 2),
     (Class::StoreRestart, 1),
     (Class::StoreDataLoss, 1),
@@ -29,7 +32,6 @@ const STORE: [(Class, u32); 4] = [
 pub(super) struct Schedules {
     timing: Timing,
     cadence: Cadence,
-    latency: Duration,
     members: usize,
     /// The members with a lower index than this spread the schedule.
     spread: usize,
@@ -45,10 +47,10 @@ impl Schedules {
         let mut timing = draw.timing();
         timing.members = members + 1;
         timing.schedule = Some(cadence);
+        timing.latency = draw.latency();
         Self {
             timing,
             cadence,
-            latency: draw.latency(),
             members,
             spread: [0, 2, usize::MAX, usize::MAX][draw.number(0..4)],
             retries: u32::from(draw.chance(0.3)),
@@ -59,14 +61,15 @@ impl Schedules {
     /// J3 assumes that data loss doesn't come with a clock that is set back past the latest run.
     fn draw_faults(draw: &mut Draw) -> Vec<(Class, u32)> {
         let without = |excluded: &[Class]| {
-            let all = ANY.into_iter().chain(WORK).chain([(Class::MemberWall, 2)]);
+            let all = ANY.into_iter().chain(WORK).chain([(Class::MemberWall, 2), RESTART]);
             all.filter(|it| !excluded.contains(&it.0)).collect::<Vec<_>>()
         };
-        match draw.number(0..5) {
+        match draw.number(0..6) {
             0 => STORE.into(),
-            1 => without(&[Class::StoreDataLoss, Class::FailOver]),
+            1 => without(&[Class::StoreDataLoss, Class::FailOver, Class::StoreReplaced]),
             // Repeating a run takes a failover and the loss of every member that saw it.
             2 => [&STORE[..], &[(Class::RestartNewId, 12), (Class::Partition, 4)]].concat(),
+            3 => vec![RESTART],
             _ => without(&[Class::WallBack]),
         }
     }
@@ -109,7 +112,7 @@ impl World for Schedules {
     }
 
     fn latency(&self) -> Duration {
-        self.latency
+        self.timing.latency
     }
 
     fn workload(&self, mut context: ProcessContext) -> ProcessTask {

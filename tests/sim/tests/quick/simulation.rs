@@ -104,7 +104,7 @@ fn operator_actions_satisfy_the_invariants() {
     assert!(figures.controls > 0 && figures.resets > 0, "{figures:?}");
 }
 
-/// J1, J2, J3, J4, J6.
+/// J1, J2, J3, J4, J6, J11.
 #[test]
 fn schedules_satisfy_the_invariants() {
     assert!(clean(Kind::Schedules, 0..2).elections > 10);

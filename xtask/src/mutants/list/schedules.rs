@@ -3,6 +3,7 @@
 use super::{Mutant, expression, statement};
 
 const EARLY: &str = "coordinator-node/src/schedule/early.rs";
+const OUTAGE: &str = "coordinator-node/src/schedule/outage.rs";
 const PLAN: &str = "coordinator-node/src/schedule/plan.rs";
 const RECOVERY: &str = "coordinator-node/src/schedule/plan/recovery.rs";
 const TERM: &str = "coordinator-node/src/schedule/term.rs";
@@ -53,7 +54,23 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[expression(
             TERM,
             "plan.advance(&view)",
-            "{ plan = scheduler.recover(Some(&plan.record), &view); plan.advance(&view) }",
+            "{ plan = scheduler.plan(Some(&plan.record), &view, None); plan.advance(&view) }",
         )],
+    },
+    Mutant {
+        name: "outage-reports-unread",
+        world: "schedules",
+        rules: &["J11"],
+        description: "A run that was due during a long restart is always given up.",
+        caught_by: &["RESTART-SURVIVED"],
+        edits: &[expression(RECOVERY, "reported.is_some() && !unknown.is_empty()", "false")],
+    },
+    Mutant {
+        name: "reported-times-ignored",
+        world: "schedules",
+        rules: &["J11"],
+        description: "A run is cleared even if a member reached the store after its due time.",
+        caught_by: &["STARTS-ONCE", "DUE-ACCOUNTED"],
+        edits: &[expression(OUTAGE, "timestamp(time)", "Timestamp::UNIX_EPOCH")],
     },
 ];

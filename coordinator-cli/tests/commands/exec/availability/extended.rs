@@ -14,6 +14,8 @@ tests! {
     a_job_runs_once_after_postgres_fails_over: a_due_job_runs_once(Postgres, Failover);
     a_job_runs_once_after_redis_restarts: a_due_job_runs_once(Redis, Restart);
     a_job_runs_once_after_redis_fails_over: a_due_job_runs_once(Redis, Failover);
+    a_long_empty_redis_restart_loses_no_run: a_long_restart_loses_no_run(RedisInMemory);
+    a_long_postgres_failover_loses_no_run: a_long_restart_loses_no_run(Postgres);
     a_leader_hands_off_after_postgres_fails_over: a_leader_hands_off_in_a_quarantine(Postgres, Failover);
     a_leader_hands_off_after_redis_restarts_empty: a_leader_hands_off_in_a_quarantine(RedisInMemory, Restart);
     candidates_outlast_a_revoked_privilege_on_redis: candidates_outlast_a_revoked_privilege(Redis);
@@ -28,6 +30,7 @@ tests! {
     a_5_s_silence_stops_nothing_on_mysql: a_short_silence_stops_nothing(Mysql);
     work_resumes_after_a_long_silence_on_mysql: work_resumes_after_a_long_silence(Mysql);
     a_job_runs_once_after_mysql_restarts: a_due_job_runs_once(Mysql, Restart);
+    a_long_mysql_restart_loses_no_run: a_long_restart_loses_no_run(Mysql);
     a_leader_hands_off_after_mysql_restarts: a_leader_hands_off_in_a_quarantine(Mysql, Restart);
     candidates_outlast_a_revoked_privilege_on_mysql: candidates_outlast_a_revoked_privilege(Mysql);
     the_promise_shortens_a_mysql_restart: the_promise_shortens_the_quarantine(Mysql, Restart);

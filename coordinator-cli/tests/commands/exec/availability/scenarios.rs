@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use coordinator_availability::{Fleet, Kind, Outage, Runner, Setup, Store, sleep_until};
+use coordinator_availability::{Fleet, History, Kind, Outage, Runner, Setup, Store, sleep_until};
 use coordinator_servers::skip::found;
 use serde_json::Value;
 
@@ -142,6 +142,29 @@ pub(super) fn a_due_job_runs_once(kind: Kind, fault: Fault) {
             all.iter().any(|it| it["name"] == **job && has_succeeded(it))
         })?;
         fleet.history().map(drop)
+    });
+}
+
+/// J11. The outage outlasts every lease. Postgres fails over, because a restart keeps its identity.
+pub(super) fn a_long_restart_loses_no_run(kind: Kind) {
+    let has_replica = kind == Kind::Postgres;
+    run(Setup { kind, max_ttl: seconds(10), has_replica }, |fleet| {
+        let jobs = fleet.daily_jobs(&[Runner::Every, Runner::Cron])?;
+        sleep_until(jobs.due.checked_sub(seconds(3)).context("no such time")?);
+        if has_replica {
+            fleet.store.fail_over(seconds(12))?;
+        } else {
+            fleet.store.restart(seconds(12))?;
+        }
+        fleet.wait_for_schedules(MAX_WAIT, |all| {
+            let has_succeeded = |it: &Value| it["last"]["outcome"] == "succeeded";
+            jobs.names
+                .iter()
+                .all(|job| all.iter().any(|it| it["name"] == **job && has_succeeded(it)))
+        })?;
+        let have_run =
+            |history: &History| jobs.names.iter().all(|it| history.start_of(it).is_some());
+        fleet.wait_for("both jobs to run", have_run).map(drop)
     });
 }
 
