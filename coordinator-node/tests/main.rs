@@ -63,6 +63,7 @@ mod shards_under_faults;
 mod shared_locks;
 mod shutdown;
 mod spans;
+mod stalls;
 mod ticks;
 mod topic_consumers;
 mod transfer;

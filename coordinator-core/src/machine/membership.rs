@@ -36,8 +36,8 @@ struct JoiningState {
     send_at: Moment,
     in_flight: Option<PendingJoin>,
     incumbent: Option<Incumbent>,
-    /// Our previous incarnation, if the store still considers it live. It must leave before we can
-    /// rejoin (S12).
+    /// Our previous incarnation, if the store still considers it live. It must leave or expire
+    /// before we can rejoin (G1, S12).
     abandoned: Option<Incarnation>,
     /// The id of the in-flight leave request for that incarnation.
     leave_request: Option<u64>,
@@ -251,6 +251,11 @@ impl Membership {
                     // We have already abandoned this incarnation, or its trust window expired
                     // before the response arrived.
                     joining.send_at = now + LeaseTiming::with_drift(expires_in);
+                    // A delayed heartbeat may have renewed it for a whole TTL. A lower one may be new
+                    // after a rollback, and leaving it would only get us another one.
+                    if self.last_incarnation == Some(incarnation) && !expires_in.is_zero() {
+                        joining.abandoned = Some(incarnation);
+                    }
                 } else {
                     self.enter(sent_at, now, incarnation, memory, until);
                 }
@@ -429,6 +434,10 @@ impl Membership {
                 joining.leave_request = None;
                 if confirmed {
                     joining.send_at = now;
+                } else {
+                    // The next join shows whether the incarnation still has to leave.
+                    joining.send_at = joining.send_at.min(now + wait);
+                    self.failures += 1;
                 }
             }
             Phase::Joining(_) | Phase::Joined(_) | Phase::Leaving(_) | Phase::Left => {}

@@ -155,7 +155,6 @@ impl Driver {
             .unverified_identity
             .as_ref()
             .is_some_and(|identity| pending.all_verified(identity));
-        let idle = pending.all_idle();
         let heartbeat_soon = pending.requests.remove(&MembershipRequest::HeartbeatSoon);
         let rejoin = pending.requests.remove(&MembershipRequest::Rejoin);
         let abandon = pending.requests.remove(&MembershipRequest::Abandon);
@@ -171,14 +170,20 @@ impl Driver {
         if abandon {
             self.abandon();
         }
-        if idle {
-            self.dispatch(Event::WorkGone);
-        }
+        self.check_work_gone();
         if heartbeat_soon {
             self.dispatch(Event::Urge);
         }
         if leave {
             self.dispatch(Event::Leave);
+        }
+    }
+
+    /// Lets an abandoned incarnation leave if none of its shards are still running.
+    fn check_work_gone(&mut self) {
+        let is_idle = self.shared.pending.lock().all_idle();
+        if is_idle {
+            self.dispatch(Event::WorkGone);
         }
     }
 
@@ -281,6 +286,7 @@ impl Driver {
         }
         self.known_versions = Versions::default();
         self.dispatch(Event::JoinAnswered { request, answer });
+        self.check_work_gone();
         if let Some(snapshot) = snapshot {
             self.apply_snapshot(snapshot);
             self.check_admission();

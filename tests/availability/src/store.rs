@@ -103,6 +103,15 @@ impl Store {
         Outage::since(start)
     }
 
+    /// Stops responding for `length`, and then handles the requests that were sent in the meantime.
+    pub fn stall(&self, length: Duration) -> Outage {
+        let start = Instant::now();
+        self.set_mode(Mode::Hold);
+        sleep_until(start + length);
+        self.set_mode(Mode::Pass);
+        Outage::since(start)
+    }
+
     /// Resets all connections and refuses new ones for `length`, while the server keeps running.
     pub fn disconnect(&mut self, length: Duration) -> Result<Outage> {
         self.refuse_during(length, |store| {

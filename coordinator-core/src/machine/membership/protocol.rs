@@ -40,7 +40,8 @@ pub enum MembershipEvent {
     /// A shard runner acted on assignments that the store has since lost, so the member must rejoin
     /// (S12).
     Rejoin,
-    /// All shard work has stopped.
+    /// All shard work has stopped. The machine doesn't remember this, so repeat it after each join
+    /// that doesn't start an incarnation.
     WorkGone,
     /// All work has stopped, so leave the group permanently.
     Leave,

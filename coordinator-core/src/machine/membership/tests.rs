@@ -129,6 +129,22 @@ fn an_ended_incarnation_is_never_resumed() {
 
 /// G1.
 #[test]
+fn an_abandoned_incarnation_that_is_still_live_leaves_once_its_work_is_gone() {
+    let mut membership = joined();
+    let _ended = membership.step(at(9_000), MembershipEvent::Tick);
+    // It normally expires before the next join, which then counts as a flap (S7).
+    assert_eq!(membership.step(at(9_010), MembershipEvent::WorkGone), []);
+    let again = membership.deadline().unwrap();
+    assert_eq!(membership.step(again, MembershipEvent::Tick), [join(2, Some(7))]);
+    assert_eq!(membership.step(again, member(2, 7, "a", TTL)), []);
+    let leave = MembershipAction::Leave { request: 3, incarnation: Incarnation::new(7) };
+    assert_eq!(membership.step(again, MembershipEvent::WorkGone), [leave]);
+    let left = MembershipEvent::LeaveAnswered { request: 3, confirmed: true };
+    assert_eq!(membership.step(again, left), [join(4, Some(7))]);
+}
+
+/// G1.
+#[test]
 fn an_expired_or_evicted_member_stops_and_rejoins() {
     for (answer, cause) in
         [(BeatAnswer::Expired, LostCause::Expired), (BeatAnswer::Evicted, LostCause::Superseded)]

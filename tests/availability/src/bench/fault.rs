@@ -12,6 +12,8 @@ pub(super) enum Fault {
     SilentConnections,
     /// The server restarts, and refuses connections for 5 s
     ShortRestart,
+    /// The server doesn't respond for 90% of the TTL, and then handles the queued requests
+    Stall,
     /// The server doesn't respond for 20 s, and connections from that time stay silent
     Silence,
     /// The server restarts, and refuses connections for 20 s
@@ -31,6 +33,7 @@ impl Fault {
         match self {
             Self::SilentConnections => "silent connections",
             Self::ShortRestart => "5 s restart",
+            Self::Stall => "9 s stall",
             Self::Silence => "20 s silence",
             Self::LongRestart => "20 s restart",
             Self::LosslessRestart => "20 s restart, lossless",
@@ -48,7 +51,7 @@ impl Fault {
         match self {
             Self::ShortRestart | Self::LongRestart | Self::LongOutage => true,
             // Persistence makes no difference while the server keeps running.
-            Self::SilentConnections | Self::Silence => kind != Kind::RedisInMemory,
+            Self::SilentConnections | Self::Stall | Self::Silence => kind != Kind::RedisInMemory,
             Self::LosslessRestart => matches!(kind, Kind::Postgres | Kind::Redis | Kind::Mysql),
             Self::Failover => matches!(kind, Kind::Postgres | Kind::Redis | Kind::Etcd),
             // The promise would be false for an asynchronous replica.
@@ -73,6 +76,7 @@ impl Fault {
         match self {
             Self::SilentConnections => Ok(store.silence_connections()),
             Self::ShortRestart => store.restart(seconds(5)),
+            Self::Stall => Ok(store.stall(self.ttl().mul_f64(0.9))),
             Self::Silence => Ok(store.go_silent(seconds(20))),
             Self::LongRestart | Self::LosslessRestart => store.restart(seconds(20)),
             Self::Failover | Self::LosslessFailover => store.fail_over(seconds(3)),
