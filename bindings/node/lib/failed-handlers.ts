@@ -15,6 +15,11 @@ interface Handler {
   hasFailed: boolean
 }
 
+/** What `pg` queues for each call of `query`. */
+interface QueuedQuery {
+  handleError(error: Error, connection: unknown): void
+}
+
 const handlers = new AsyncLocalStorage<Handler>()
 const guarded = new WeakSet<PostgresClient>()
 
@@ -44,17 +49,64 @@ function addGuard(client: PostgresClient): void {
   guarded.add(client)
   const query = Reflect.get(client, 'query') as (...args: unknown[]) => unknown
   function value(this: unknown, ...args: unknown[]): unknown {
-    const handler = handlers.getStore()
-    return handler?.hasFailed && handler.client === client ? refuse(args) : query.apply(this, args)
+    return isLate(client) ? refuse(args) : query.apply(this, args)
   }
-  Reflect.defineProperty(client, 'query', { value, configurable: true, writable: true })
+  override(client, 'query', value)
+  guardQueue(client)
+}
+
+/**
+ * Catches the calls of a `query` that was bound before the guard was added. The queue is private,
+ * so a wrapper or a future version of `pg` may only have the guard on `query`.
+ */
+function guardQueue(client: PostgresClient): void {
+  // Where both names exist, reading the second prints a deprecation warning.
+  const queue: unknown = Reflect.get(client, '_queryQueue') ?? Reflect.get(client, 'queryQueue')
+  if (!Array.isArray(queue)) return
+  const push = queue.push.bind(queue)
+  override(queue, 'push', (query: QueuedQuery) => {
+    if (isLate(client)) {
+      // This is how `pg` fails a query on a closed client.
+      process.nextTick(() => {
+        query.handleError(lateError(), Reflect.get(client, 'connection'))
+      })
+      return queue.length
+    }
+    const handler = handlers.getStore()
+    if (handler) keepContext(query, handler)
+    return push(query)
+  })
+}
+
+/** `pg` calls a query's callback and listeners in its socket's async context, not the caller's. */
+function keepContext(query: QueuedQuery, handler: Handler): void {
+  for (const name of ['callback', 'emit']) {
+    const method: unknown = Reflect.get(query, name)
+    if (typeof method !== 'function') continue
+    override(query, name, (...args: unknown[]) =>
+      handlers.run(handler, (): unknown => Reflect.apply(method, query, args)),
+    )
+  }
+}
+
+function override(target: object, name: string, value: unknown): void {
+  Reflect.defineProperty(target, name, { value, configurable: true, writable: true })
+}
+
+function isLate(client: PostgresClient): boolean {
+  const handler = handlers.getStore()
+  return handler?.client === client && handler.hasFailed
+}
+
+function lateError(): InvalidError {
+  return new InvalidError(
+    'cannot run this query, because it comes from a batch handler that has already failed',
+  )
 }
 
 /** Fails a call in any of the forms that `query` accepts. */
 function refuse(args: unknown[]): Promise<never> | undefined {
-  const error = new InvalidError(
-    'cannot run this query, because it comes from a batch handler that has already failed',
-  )
+  const error = lateError()
   const [config] = args
   if (hasMethods(config, 'submit')) throw error // a cursor or a stream
   const { callback } = Object(config) as { callback?: unknown }

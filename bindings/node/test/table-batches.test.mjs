@@ -87,8 +87,11 @@ for (const [name, claim] of [
     consume(t, async ({ shard, db, table }) => {
       const batch = await next(shard.batches(table))
       const sql = `delete from ${table}`
+      const bound = db.query.bind(db)
       const forms = [
         () => db.query(sql),
+        () => bound(sql),
+        () => promisify(bound)(sql, []),
         () => promisify(done => void db.query(sql, [], done))(),
         () => promisify(callback => void db.query({ text: sql, callback }))(),
         () => once(db.query(new pg.Query(sql)), 'end'),
@@ -113,6 +116,34 @@ for (const [name, claim] of [
       await db.query('begin')
       await claim(batch, db, () => wake('retry').then(() => db.query('select')))
       await db.query('commit')
+      assert.equal((await db.query(`select from ${table}`)).rowCount, 3)
+    }),
+  )
+}
+
+for (const [name, after] of [
+  ['callback', (db, then) => db.query('select', [], then)],
+  ['callback option', (db, then) => db.query({ text: 'select', callback: then })],
+  ['event listener', (db, then) => db.query(new pg.Query('select')).on('end', then)],
+]) {
+  test(`a late query from a failed handler's ${name} is rejected`, POSTGRES, t =>
+    consume(t, async ({ shard, db, table }) => {
+      const batch = await next(shard.batches(table))
+      const signals = new EventEmitter()
+      let branch
+      const fail = () =>
+        new Promise((_, reject) => {
+          after(db, () => {
+            branch = once(signals, 'rollback').then(() => db.query(`delete from ${table}`))
+            reject(new Error('a bug'))
+          })
+        })
+      await db.query('begin')
+      await assert.rejects(batch.claimIn(db, fail), /a bug/)
+      // The caller's own callbacks can still use the client.
+      await promisify(done => void db.query('rollback', () => db.query('select', done)))()
+      signals.emit('rollback')
+      await assert.rejects(branch, /handler that has already failed/)
       assert.equal((await db.query(`select from ${table}`)).rowCount, 3)
     }),
   )

@@ -3,6 +3,8 @@
 import asyncio
 import logging.handlers
 import re
+import threading
+from concurrent import futures
 from contextlib import (
     AsyncExitStack,
     ExitStack,
@@ -25,6 +27,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_asyn
 from sqlalchemy.orm import Session
 
 from coordinator_fleet import Invalid, sync
+from coordinator_fleet._core import executor_jobs
 from coordinator_fleet.sync._turns import Turns
 from support import DEADLINE, block_until, on, setting, soon, until
 
@@ -131,6 +134,109 @@ def test_a_handler_that_commits_or_fails_applies_nothing(blocking, postgres, eve
                 db.commit()
             with next(batches).claim_in(db) as ids:
                 return ids
+
+    assert run(blocking, work) == [1, 2, 3]
+
+
+def execute(db, sql):
+    if isinstance(db, Session):
+        db.execute(sqlalchemy.text(sql))
+    else:
+        (db.cursor() if hasattr(db, "cursor") else db).execute(sql)
+
+
+@pytest.mark.parametrize(
+    ("connect", "form"),
+    [
+        *[(connect_psycopg, it) for it in ("closure", "argument", "partial", "cursor")],
+        (connect_psycopg2, "cursor"),
+        (connect_sqlalchemy, "closure"),
+    ],
+)
+def test_a_failed_handler_waits_for_its_executor_jobs(
+    blocking, postgres, events, monkeypatch, connect, form
+):
+    table, may_write, wait = events(), threading.Event(), futures.wait
+    monkeypatch.setattr(executor_jobs, "_TIMEOUT", DEADLINE)
+    monkeypatch.setattr(futures, "wait", lambda *args: may_write.set() or wait(*args))
+
+    def delete(db):
+        assert may_write.wait(DEADLINE)
+        execute(db, f"delete from {table}")
+
+    def work(shard):
+        batch = next(shard.batches(table))
+        with closing(connect()) as db, futures.ThreadPoolExecutor(1) as executor:
+            submit = {
+                "closure": lambda: executor.submit(lambda: delete(db)),
+                "argument": lambda: executor.submit(delete, db=db),
+                "partial": lambda: executor.submit(partial(delete, db)),
+                "cursor": lambda: executor.submit(delete, db.cursor()),
+            }[form]
+            with pytest.raises(KeyError), batch.claim_in(db):
+                jobs = [submit(), submit()]  # the second one is still queued
+                raise KeyError
+            db.rollback()
+            may_write.set()
+            for job in jobs:
+                job.result()
+            execute(db, f"insert into {table} (account) values ('the error')")
+            db.commit()
+
+    run(blocking, work)
+    assert postgres.execute(f"select count(*) from {table}").fetchone() == (4,)
+
+
+@pytest.mark.parametrize("connect", [connect_psycopg, connect_psycopg2])
+@pytest.mark.parametrize("state", ["idle", "busy"])
+def test_an_executor_job_that_outlasts_the_wait_loses_its_connection(
+    blocking, postgres, events, monkeypatch, connect, state
+):
+    table, has_failed = events(), threading.Event()
+    sleeping = "select from pg_stat_activity where pid = %s and wait_event = 'PgSleep'"
+    monkeypatch.setattr(executor_jobs, "_TIMEOUT", 0.05)
+
+    def delete(db):
+        if state == "busy":
+            execute(db, "set client_connection_check_interval = 100; select pg_sleep(20)")
+        assert has_failed.wait(DEADLINE)
+        execute(db, f"delete from {table}")
+
+    def work(shard):
+        batch = next(shard.batches(table))
+        with closing(connect()) as db, futures.ThreadPoolExecutor(1) as executor:
+            pid = db.info.backend_pid
+            with pytest.raises(KeyError), batch.claim_in(db):
+                job = executor.submit(delete, db)
+                if state == "busy":
+                    block_until(lambda: postgres.execute(sleeping, [pid]).rowcount)
+                raise KeyError
+            has_failed.set()
+            assert db.closed
+            assert isinstance(job.exception(), psycopg.Error | psycopg2.Error)
+
+    run(blocking, work)
+
+
+def test_other_executor_jobs_do_not_cost_a_handler_its_connection(blocking, events, monkeypatch):
+    table, is_done = events(), threading.Event()
+    monkeypatch.setattr(executor_jobs, "_TIMEOUT", 0.05)
+
+    def handle(batch, db):
+        with pytest.raises(KeyError), batch.claim_in(db):
+            raise KeyError
+        db.rollback()
+        with batch.claim_in(db) as ids:
+            return ids
+
+    def work(shard):
+        batch = next(shard.batches(table))
+        with closing(connect_psycopg()) as db, futures.ThreadPoolExecutor(2) as executor:
+            executor.submit(lambda connections: is_done.wait(DEADLINE), {"shared": db})
+            try:
+                return executor.submit(handle, batch, db).result()
+            finally:
+                is_done.set()
 
     assert run(blocking, work) == [1, 2, 3]
 
@@ -310,6 +416,37 @@ async def test_a_failed_handlers_late_task_applies_nothing(node, postgres, event
     assert postgres.execute(f"select distinct applied from {table}").fetchall() == [(1,)]
     assert "KeyError: 'a bug'" in caplog.text
     assert "InterfaceError" not in caplog.text
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "asyncpg", "SQLAlchemy"])
+async def test_a_failed_handlers_thread_applies_nothing(node, postgres, events, driver):
+    table, loop, outcome = events(), asyncio.get_running_loop(), futures.Future()
+    has_started, has_failed = threading.Event(), threading.Event()
+    sql = f"delete from {table}"
+    sql = sqlalchemy.text(sql) if driver == "SQLAlchemy" else sql
+
+    def delete(db):
+        has_started.set()
+        assert has_failed.wait(DEADLINE)
+        outcome.set_result(asyncio.run_coroutine_threadsafe(db.execute(sql), loop).exception())
+
+    async def work(shard):
+        batch = await anext(batches := shard.batches(table))
+        async with transactions(driver) as begin:
+            with pytest.raises((asyncio.CancelledError, asyncpg.InterfaceError)):
+                async with begin() as db, batch.claim_in(db):
+                    task = asyncio.create_task(asyncio.to_thread(delete, db))
+                    await until(has_started.is_set)
+                    task.cancel()  # as a timeout does, which leaves the thread running
+                    await task
+            has_failed.set()
+            error = await asyncio.wrap_future(outcome)
+            await db.close()
+        await batches.aclose()
+        return error
+
+    assert re.search("closed|already failed", str(await run_async(node, work)))
+    assert postgres.execute(f"select count(*) from {table}").fetchone() == (3,)
 
 
 @pytest.mark.parametrize("kind", ["session", "connection"])

@@ -41,7 +41,7 @@ async def guard(connection: object) -> AsyncIterator[None]:
     Other failures leave it open, because the caller may record the error there. SQLAlchemy would
     reopen a closed session, so it rejects the tasks' statements instead.
     """
-    from .._core import drivers  # Many programs never need this.
+    from .._core import drivers, executor_jobs  # Many programs never need these.
 
     handler, outer = _Handler(), _handlers.get()
     _handlers.set((*outer, handler))
@@ -54,7 +54,8 @@ async def guard(connection: object) -> AsyncIterator[None]:
             if isinstance(error, Exception):
                 is_busy = await _interrupt(connection)
         finally:
-            if is_busy or _has_tasks(handler, connection):
+            # The thread of a `to_thread` call outlives its canceled task.
+            if is_busy or _has_tasks(handler, connection) or executor_jobs.unfinished(connection):
                 vars(error)[_HAS_STRAY_TASKS] = True
                 handler.forbidden = drivers.before_sqlalchemy_writes(connection, _reject_if_late)
                 await drivers.close_async(connection)

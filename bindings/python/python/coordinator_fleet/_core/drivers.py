@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from .protocol import Fields
 
-# How long to wait for a task to notice that its socket was shut down, in seconds.
+# How long to wait for a task or thread to notice that its socket was shut down, in seconds.
 _LOCK_TIMEOUT = 1
 
 _DB_API = [
@@ -94,6 +94,24 @@ def is_busy_error(error: Exception) -> bool:
     return _is(error, "asyncpg", "InterfaceError") and "in progress" in str(error)
 
 
+def is_cursor_type(kind: type) -> bool:
+    """Whether `kind` is a cursor of psycopg or psycopg2."""
+    names = [("psycopg", "Cursor"), ("psycopg", "AsyncCursor"), ("psycopg2.extensions", "cursor")]
+    return any(issubclass(kind, _class(*name)) for name in names)
+
+
+def close(connection: Any) -> None:
+    """Close a blocking psycopg or psycopg2 connection, even if it's busy. Ignore other kinds."""
+    if _is(connection, "psycopg2.extensions", "connection") and not connection.closed:
+        _shut_down(connection)
+        connection.close()
+    elif _is(connection, "psycopg", "Connection") and not connection.closed:
+        _shut_down(connection)
+        if connection.lock.acquire(timeout=_LOCK_TIMEOUT):
+            connection.pgconn.finish()  # `close` may only return the connection to its pool
+            connection.lock.release()
+
+
 async def close_async(connection: Any) -> None:
     """Close an asyncpg or psycopg connection, even if it's busy. Ignore other kinds."""
     if _is(connection, "asyncpg", "Connection"):
@@ -102,13 +120,17 @@ async def close_async(connection: Any) -> None:
     elif _is(connection, "psycopg", "AsyncConnection") and not connection.closed:
         import asyncio
 
-        # Another task may be polling the descriptor, so keep that open until the task has failed.
-        with suppress(OSError), socket.socket(fileno=socket.dup(connection.fileno())) as duplicate:
-            duplicate.shutdown(socket.SHUT_RDWR)
+        _shut_down(connection)
         with suppress(asyncio.TimeoutError):
             await asyncio.wait_for(connection.lock.acquire(), _LOCK_TIMEOUT)
             connection.lock.release()
         connection.pgconn.finish()  # `close` may only return the connection to its pool
+
+
+def _shut_down(connection: Any) -> None:
+    """End the session, but keep its descriptor open, because a statement may be polling it."""
+    with suppress(OSError), socket.socket(fileno=socket.dup(connection.fileno())) as duplicate:
+        duplicate.shutdown(socket.SHUT_RDWR)
 
 
 def before_sqlalchemy_writes(connection: Any, listener: Callable[..., None]) -> object:
@@ -152,7 +174,11 @@ def _text(source: object, name: str, kind: type) -> str | None:
 
 
 def _is(value: object, module: str, name: str) -> bool:
-    return isinstance(value, getattr(sys.modules.get(module), name, ()))
+    return isinstance(value, _class(module, name))
+
+
+def _class(module: str, name: str) -> Any:
+    return getattr(sys.modules.get(module), name, ())
 
 
 def _db_api(open_cursor: Callable[[], Any], statement: Fields) -> Any:

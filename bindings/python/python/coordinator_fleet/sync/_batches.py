@@ -25,8 +25,19 @@ class Batch:
         transaction can't commit before that. If it rolls back, the next batch starts with the same
         ID. It may have more IDs, or fewer if the work failed.
 
+        If the block fails, this waits up to 5 s for the `ThreadPoolExecutor` jobs that were given
+        `connection`, so that they can't write after the rollback. If one is still unfinished, it
+        closes a psycopg or psycopg2 connection.
+
         `connection` is the same as for `fence`. At repeatable read or serializable, this must be
         the transaction's first query.
         """
-        yield self._fence(connection, {"claim_batch": self._handle}).ids
+        ids = self._fence(connection, {"claim_batch": self._handle}).ids
+        try:
+            yield ids
+        except BaseException:
+            from .._core import executor_jobs  # Many programs never need this.
+
+            executor_jobs.wait_or_close(connection)
+            raise
         self._fence(connection, {"save_batch": self._handle})
