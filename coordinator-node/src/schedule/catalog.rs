@@ -23,6 +23,9 @@ use crate::runtime::portable::sleep;
 /// The metadata key under which a member publishes the version of its crontab.
 pub const CRONTAB_KEY: &str = "crontab";
 
+/// The checkpoint that holds a schedule's record, in that schedule's own keyspace.
+pub(crate) const SHARD: ShardId = ShardId::new(0);
+
 /// The number of pages per table. This is part of the stored format.
 const BUCKETS: u8 = 16;
 

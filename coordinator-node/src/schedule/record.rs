@@ -3,17 +3,17 @@
 //! Later versions may only add optional fields. A leader running 0.1.1 drops [`Record::ledger`]
 //! when it saves, so the other fields must be enough to keep a due time from starting twice.
 
-use coordinator_core::{MAX_POSITION_BYTES, Position, ShardId};
+use coordinator_core::{MAX_POSITION_BYTES, Position};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Requests;
+pub(super) use super::catalog::SHARD;
 use super::outcome::Outcome;
 use crate::runtime::redaction;
 
 /// The prefix of a schedule's election and keyspace names.
 pub(super) const PREFIX: &str = coordinator_core::__private::SCHEDULE_PREFIX;
-pub(super) const SHARD: ShardId = ShardId::new(0);
 /// How many runs keep their output, so that it leaves room for the rest of the history.
 const MAX_OUTPUTS: usize = 3;
 

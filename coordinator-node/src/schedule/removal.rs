@@ -2,15 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use coordinator_core::__private::excerpt;
+use coordinator_core::__private::{SCHEDULE_PREFIX, excerpt};
 use coordinator_core::{
     CheckpointError, CheckpointStore, FencingToken, Group, Keyspace, StoredCheckpoint,
 };
 use tracing::warn;
 
-use super::catalog::{Listing, PageFull, Requests, Row as _, Table};
-use super::record::{PREFIX, SHARD};
 use crate::runtime::context::Context;
+use crate::schedule::catalog::{Listing, PageFull, Requests, Row as _, SHARD, Table};
 
 /// A paused row takes at least this much more than its name, in either table.
 const MIN_ROW_BYTES: usize = 32;
@@ -18,7 +17,7 @@ const MIN_ROW_BYTES: usize = 32;
 const MAX_DROPPED: usize = 64;
 
 /// Empties a schedule's record. Returns `false` if a new leader has loaded it since it had this fence.
-pub(super) async fn clear_record(
+pub(crate) async fn clear_record(
     store: &dyn CheckpointStore,
     group: &Group,
     keyspace: &Keyspace,
@@ -29,7 +28,7 @@ pub(super) async fn clear_record(
 }
 
 /// Removes the schedules from the tables.
-pub(super) async fn unlist(
+pub(crate) async fn unlist(
     context: &Context,
     store: &dyn CheckpointStore,
     names: &BTreeSet<String>,
@@ -45,7 +44,7 @@ pub(super) async fn unlist(
 
 /// If `error` is due to a full page, deletes the oldest of its schedules that are only kept because
 /// they are paused, other than `except`. Returns whether the write is worth repeating.
-pub(super) async fn make_room(
+pub(crate) async fn make_room(
     context: &Context,
     store: &dyn CheckpointStore,
     error: &CheckpointError,
@@ -71,7 +70,7 @@ pub(super) async fn make_room(
         if freed >= page.excess {
             break;
         }
-        let keyspace = format!("{PREFIX}{name}").into();
+        let keyspace = format!("{SCHEDULE_PREFIX}{name}").into();
         let is_cleared = match store.peek(group, &keyspace, SHARD).await? {
             Some(StoredCheckpoint { fence, position: Some(_) }) => {
                 clear_record(store, group, &keyspace, fence).await?
@@ -88,7 +87,7 @@ pub(super) async fn make_room(
     Ok(!dropped.is_empty())
 }
 
-pub(super) fn warn_of_lost_pauses(names: &BTreeSet<String>, reason: &str) {
+pub(crate) fn warn_of_lost_pauses(names: &BTreeSet<String>, reason: &str) {
     if !names.is_empty() {
         let names: Vec<_> = names.iter().map(String::as_str).collect();
         warn!(
