@@ -31,8 +31,8 @@ pub trait ConsumerLog: Send + Sync + 'static {
     /// Returns the position before the topic's oldest stored message.
     async fn start(&self, topic: &Topic) -> Result<Cursor, StoreError>;
 
-    /// Returns whether a message is stored after `position`, or at all if there is no position. Returns
-    /// `false` for a cursor of another kind of store.
+    /// Returns whether a message is stored after `position`, or at all if there is no position. A
+    /// cursor of another kind of store counts as no position.
     async fn has_unread(
         &self,
         topic: &Topic,

@@ -25,7 +25,12 @@ pub fn until_mark_applies(age: Duration) -> Duration {
 /// The marks of each group that a backend has recently published to. A group's marks are read together,
 /// so that a publisher with a topic for each user doesn't make a request for each message.
 #[derive(Debug, Default)]
-pub struct MarkCache(Mutex<BTreeMap<String, Arc<Marks>>>);
+pub struct MarkCache {
+    groups: Mutex<BTreeMap<String, Arc<Marks>>>,
+    /// The topics that were ever marked when this backend published to them. They stay stored, because a
+    /// best-effort message could overtake the stored ones, and its sequence number would reveal a false gap.
+    stored: Mutex<BTreeSet<String>>,
+}
 
 #[derive(Debug)]
 struct Marks {
@@ -62,11 +67,16 @@ impl MarkCache {
         let mut current: Option<(&str, Arc<Marks>)> = None;
         for topic in batch.iter().map(|frame| &frame.topic) {
             let Some(scope) = scope_of(topic) else { continue };
+            if self.stored.lock().contains(topic.name()) {
+                marked.insert(topic);
+                continue;
+            }
             let marks = match current.take() {
                 Some((previous, marks)) if previous == scope => marks,
                 Some(_) | None => self.marks(scope, began, &read).await?,
             };
             if marks.topics.contains(topic.name()) {
+                self.stored.lock().insert(topic.name().to_owned());
                 marked.insert(topic);
             }
             current = Some((scope, marks));
@@ -91,7 +101,7 @@ impl MarkCache {
         F: Future<Output = Result<BTreeSet<String>, StoreError>>,
     {
         let is_fresh = |marks: &Marks| now.duration_since(marks.requested_at) < LIFETIME;
-        let cached = self.0.lock().get(scope).filter(|marks| is_fresh(marks)).cloned();
+        let cached = self.groups.lock().get(scope).filter(|marks| is_fresh(marks)).cloned();
         if let Some(marks) = cached {
             return Ok(marks);
         }
@@ -100,7 +110,7 @@ impl MarkCache {
         let requested_at = Instant::now();
         let topics = read(group).await.map_err(not_sent)?;
         let marks = Arc::new(Marks { topics, requested_at });
-        let mut groups = self.0.lock();
+        let mut groups = self.groups.lock();
         groups.retain(|_, marks| is_fresh(marks));
         groups.insert(scope.to_owned(), marks.clone());
         Ok(marks)

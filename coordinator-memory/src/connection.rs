@@ -1,10 +1,12 @@
 //! Carries requests and replies between a member and the store.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::StoreError;
+use coordinator_backend_kit::{Mutex, StoreError};
+use coordinator_core::Topic;
 use tokio::sync::oneshot;
 use tokio::task::consume_budget;
 use tokio::time::sleep;
@@ -27,6 +29,8 @@ pub(crate) struct Connection {
     pub(crate) witness: Arc<Witness>,
     /// Whether the bus writes to the log and reads from it.
     pub(crate) is_durable: bool,
+    /// The topics that were ever marked when this connection published to them (U36).
+    pub(crate) stored_topics: Arc<Mutex<BTreeSet<Topic>>>,
 }
 
 impl Connection {

@@ -41,10 +41,10 @@ impl ConsumerLog for Connection {
         position: Option<&Cursor>,
     ) -> Result<bool, StoreError> {
         self.reach_bus().await?;
-        let start = position.cloned().map_or(Start::Oldest, Start::After);
-        let Ok(mut reader) = self.log_reader(&[topic.clone()].into(), &start) else {
-            return Ok(false);
-        };
+        let read = |start| self.log_reader(&[topic.clone()].into(), &start);
+        let mut reader = read(position.cloned().map_or(Start::Oldest, Start::After))
+            .or_else(|_| read(Start::Oldest))
+            .map_err(StoreError::rejected)?;
         let state = self.server.state.lock();
         let mut events = std::iter::from_fn(|| reader.next(&state.data));
         Ok(events.any(|event| matches!(event, FeedEvent::Frame { .. })))

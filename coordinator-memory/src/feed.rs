@@ -122,7 +122,10 @@ impl Connection {
     /// Divides a batch into runs of frames, and returns whether each is stored (U36).
     fn runs<'a>(&self, batch: &'a [Frame]) -> Vec<(&'a [Frame], bool)> {
         let state = self.server.state.lock();
-        let is_stored = |frame: &Frame| self.is_durable || state.data.log.is_marked(&frame.topic);
+        let mut stored = self.stored_topics.lock();
+        let topics = batch.iter().map(|frame| &frame.topic);
+        stored.extend(topics.filter(|topic| state.data.log.is_marked(topic)).cloned());
+        let is_stored = |frame: &Frame| self.is_durable || stored.contains(&frame.topic);
         batch
             .chunk_by(|one, next| is_stored(one) == is_stored(next))
             .map(|frames| (frames, frames.first().is_some_and(is_stored)))

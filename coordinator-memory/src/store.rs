@@ -103,6 +103,7 @@ impl MemoryStore {
             link,
             process: process.clone(),
             is_durable,
+            stored_topics: Arc::default(),
         };
         let parts = StoreAdapter::new(connection.clone(), self.server.clone());
         Backend {

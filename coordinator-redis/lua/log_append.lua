@@ -7,8 +7,7 @@
 --       a packet for each entry
 -- Replies:
 --   {retention, entry limit}  the limits in effect before this call
---   {}                        there is no entry limit (`cleanup=false`), so the log wasn't trimmed
---                             and no limits were recorded (U14)
+--   {}                        the caller has `cleanup=false`, so the log wasn't trimmed (U14)
 local log = require('log')
 local numbers = require('numbers')
 local now = require('clock').now
@@ -18,10 +17,14 @@ local publish, channel, retention, max_entries = ARGV[1], ARGV[2], ARGV[3], ARGV
 local default_retention, default_max_entries = ARGV[5], ARGV[6]
 local max_inline_bytes = tonumber(ARGV[7])
 
-local birth, next_trim, stored_retention, stored_max_entries =
-  unpack(redis.call('HMGET', meta_key, 'birth', 'tidy', 'kept', 'entries'))
+if default_retention == '' then
+  log.raise_limits(stream_key, meta_key, retention, max_entries)
+  retention, max_entries = '', ''
+end
+local birth, next_trim, stored_retention, wanted_retention, stored_max_entries =
+  unpack(redis.call('HMGET', meta_key, 'birth', 'tidy', 'kept', 'wanted', 'entries'))
 if retention == '' then
-  retention = stored_retention or default_retention
+  retention = stored_retention or wanted_retention or default_retention
 end
 if max_entries == '' and default_max_entries ~= '' then
   max_entries = stored_max_entries or default_max_entries

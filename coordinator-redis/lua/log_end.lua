@@ -1,7 +1,8 @@
 -- Returns the end position of a topic's log.
 --
 -- KEYS: identity (unused), stream, log metadata
--- ARGV: minimum lifetime of the metadata, retention or '' (both in milliseconds), entry limit or ''
+-- ARGV: minimum lifetime of the metadata, retention or '' (both in milliseconds), entry limit or '',
+--       1 or '' (with `cleanup=false`)
 -- Reply: {log identity, last entry ID, last message number}
 local log = require('log')
 

@@ -2,7 +2,8 @@
 --
 -- KEYS: identity (unused), stream, log metadata
 -- ARGV: first entry ID (inclusive), soft limit on the page size in bytes, minimum lifetime of the
---       metadata, retention or '' (both in milliseconds), entry limit or ''
+--       metadata, retention or '' (both in milliseconds), entry limit or '', 1 or '' (with
+--       `cleanup=false`)
 -- Reply: {log identity, last message number, 1 if more entries may follow or else 0,
 --         {{entry ID, first message number, packet}, ...}}
 local log = require('log')

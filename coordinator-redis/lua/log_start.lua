@@ -1,7 +1,8 @@
 -- Returns the position just before the oldest retained message of a topic's log.
 --
 -- KEYS: identity (unused), stream, log metadata
--- ARGV: minimum lifetime of the metadata, retention or '' (both in milliseconds), entry limit or ''
+-- ARGV: minimum lifetime of the metadata, retention or '' (both in milliseconds), entry limit or '',
+--       1 or '' (with `cleanup=false`)
 -- Reply: {log identity, number of the last deleted message or 0}
 local log = require('log')
 local numbers = require('numbers')

@@ -123,8 +123,9 @@ pub struct RedisConfig {
     /// Whether this process trims durable messages and records its settings in the store. Defaults
     /// to `true`.
     ///
-    /// Use `false` in tools that don't know the fleet's settings. The process then ignores its own
-    /// `retention` and `log_entries`, so a topic with no other publishers grows without limit.
+    /// Use `false` in tools that don't know the fleet's settings. A topic with no other publishers
+    /// then grows without limit. The process's `retention` and `log_entries` are only recorded if
+    /// they exceed both the defaults and the recorded values.
     /// Released locks and departed members are removed either way.
     ///
     /// The process also adopts the namespace's `max_ttl` unless you set one. If the namespace has

@@ -70,6 +70,24 @@ def restart(url):
         return on_shard(node, until_last)
 
 
+def operate(url, arguments):
+    done = run_in_shell(f"coordinator {arguments} --group test", url)
+    assert done.returncode == 0, done.stderr
+
+
+def assert_move_is_refused(url, arguments):
+    refused = run_in_shell(f"coordinator move {arguments} --group test", url)
+    assert refused.returncode == 1
+    assert "`shipping` (topic `orders`)" in refused.stderr
+    assert "--force" in refused.stderr
+
+
+@pytest.fixture
+def other_url(url, postgres_url, redis_url):
+    """A store of another kind than `url`."""
+    return postgres_url if url == redis_url else redis_url
+
+
 @on("memory", "postgres", "redis")
 def test_a_publisher_with_the_default_url_reaches_a_consumer_that_is_down(url, blocking):
     start_and_stop(durable(url))
@@ -79,17 +97,33 @@ def test_a_publisher_with_the_default_url_reaches_a_consumer_that_is_down(url, b
 
 @on("postgres", "redis")
 def test_the_command_stores_messages_until_the_checkpoint_is_deleted(url):
-    def run(arguments):
-        done = run_in_shell(f"coordinator {arguments} --group test", url)
-        assert done.returncode == 0, done.stderr
-
     start_and_stop(durable(url))
-    run("bus publish orders 1")
-    run("checkpoint reset --all shipping")
-    run("bus publish orders 2")
-    run("checkpoint delete --all shipping")
-    run("bus publish orders 3")
+    operate(url, "bus publish orders 1")
+    operate(url, "checkpoint reset --all shipping")
+    operate(url, "bus publish orders 2")
+    operate(url, "checkpoint delete --all shipping")
+    operate(url, "bus publish orders 3")
     assert restart(durable(url)) == ["first", "1", "2", "last"]
+
+
+@on("postgres", "redis")
+def test_a_running_publisher_keeps_storing_after_the_checkpoint_is_deleted(url, blocking):
+    def deliver(text):
+        blocking.publish("orders", text)
+        while getattr(incoming := next(orders), "text", None) == "first":
+            pass
+        assert not isinstance(incoming, Gap)
+        assert incoming.text == text
+        return incoming.cursor
+
+    with sync.Node(durable(url), group="test") as reader, reader.subscribe("orders") as orders:
+        assert deliver("1") is None
+        start_and_stop(durable(url))
+        assert deliver("2")
+        operate(url, "checkpoint delete --all shipping")
+        time.sleep(1)  # This is how long a publisher may cache the marks.
+        # A best-effort message could overtake a stored one.
+        assert deliver("3")
 
 
 @on("postgres")
@@ -108,8 +142,11 @@ def test_a_first_message_that_expires_is_a_gap(url, redis_client, unique):
 
 
 @on("redis")
-def test_a_publisher_with_the_default_url_uses_the_consumers_limits(url, redis_client, unique):
-    start_and_stop(f"{durable(url)}&retention=72h&log_entries=500000")
+@pytest.mark.parametrize("cleanup", ["true", "false"])
+def test_a_publisher_with_the_default_url_uses_the_consumers_limits(
+    url, redis_client, unique, cleanup
+):
+    start_and_stop(f"{durable(url)}&retention=72h&log_entries=500000&cleanup={cleanup}")
     metadata = f"{{{unique}:test/topic/orders}}:log-meta:"
     for script_url in [url, durable(url)]:
         redis_client.hdel(metadata, "tidy")
@@ -118,14 +155,72 @@ def test_a_publisher_with_the_default_url_uses_the_consumers_limits(url, redis_c
         assert redis_client.hmget(metadata, "kept", "entries") == [b"259200000", b"500000"]
 
 
+@on("redis")
+@pytest.mark.parametrize("action", ["publish", "subscribe"])
+def test_without_cleanup_a_process_only_raises_the_limits(url, redis_client, unique, action):
+    def run(parameters):
+        with sync.Node(f"{durable(url)}&{parameters}", group="test") as node:
+            if action == "publish":
+                node.publish("orders", "1")
+            else:
+                node.subscribe("orders").close()
+
+    stream, metadata = (f"{{{unique}:test/topic/orders}}:{kind}:" for kind in ["log", "log-meta"])
+    operate(durable(url), "bus publish orders 1")
+    run("cleanup=false&retention=48h")
+    assert [redis_client.ttl(key) for key in [stream, metadata]] == [-1, -1]
+
+    operate(f"{durable(url)}&cleanup=true", "bus publish orders 2")
+    run("cleanup=false&retention=240h&log_entries=500000")
+    run("cleanup=false&retention=72h&log_entries=200000")
+    assert redis_client.hmget(metadata, "kept", "entries") == [b"864000000", b"500000"]
+    assert redis_client.ttl(metadata) > redis_client.ttl(stream) > 240 * 3600
+
+
+@on("postgres")
+def test_without_cleanup_a_process_only_raises_the_recorded_retention(url, postgres, unique):
+    for hours in [24, 72, 48]:
+        with sync.Node(f"{durable(url)}&cleanup=false&retention={hours}h", group="test") as node:
+            node.publish("orders", "1")
+    assert postgres.execute(f"select retention from {unique}.log_kept").fetchall() == [(259200000,)]
+
+
 @on("postgres", "redis")
 def test_move_refuses_to_leave_unread_messages_behind(url, sqlite_url):
     start_and_stop(durable(url))
-    refused = run_in_shell(f"coordinator move {sqlite_url} --group test", url)
-    assert refused.returncode == 1
-    assert "`shipping` (topic `orders`)" in refused.stderr
-    assert "--force" in refused.stderr
+    assert_move_is_refused(url, sqlite_url)
     assert restart(durable(url)) == ["first", "last"]
+
+
+@on("postgres", "redis")
+@pytest.mark.parametrize("command", ["reset --all", "forget-source"])
+def test_move_still_knows_a_consumer_that_has_forgotten_its_source(url, other_url, command):
+    start_and_stop(durable(url))
+    operate(url, f"checkpoint {command} shipping")
+    assert_move_is_refused(url, f"'{other_url}'")
+    operate(url, f"move --force '{other_url}'")
+    operate(other_url, "bus publish orders 1")
+    operate(other_url, "checkpoint reset --all shipping")
+    assert restart(durable(other_url)) == ["1", "last"]
+
+
+@on("redis")
+@pytest.mark.parametrize(("command", "expected"), [("reset", ["1", "last"]), ("delete", ["last"])])
+def test_import_marks_the_topic_unless_it_was_retired(url, other_url, tmp_path, command, expected):
+    start_and_stop(durable(url))
+    operate(url, f"checkpoint {command} --all shipping")
+    operate(url, f"export {tmp_path}/export")
+    operate(other_url, f"import {tmp_path}/export")
+    operate(other_url, "bus publish orders 1")
+    assert restart(durable(other_url)) == expected
+
+
+@on("postgres", "redis")
+def test_moving_back_refuses_to_leave_unread_messages_behind(url, other_url):
+    start_and_stop(durable(url))
+    operate(url, f"move --force '{other_url}'")
+    operate(other_url, "bus publish orders 1")
+    assert_move_is_refused(other_url, f"--replace '{url}'")
 
 
 async def test_asyncio_keeps_the_position_and_repeats_a_failed_message(url, peer):

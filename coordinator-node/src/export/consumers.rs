@@ -10,7 +10,7 @@ use super::error::{StateError, listed};
 use super::file::ExportFile;
 use super::record::Record;
 use super::store::Store;
-use crate::runtime::source_record::topic_consumer;
+use crate::runtime::source_record::{Source, source_in};
 use crate::runtime::topic_log::TopicLog;
 
 /// Marks each consumer's topic in the target, where publishers may start before the consumer does.
@@ -69,18 +69,23 @@ async fn find_log(
     store.call(|| TopicLog::find(bus, store.group, topic).boxed(), BusError::kind).await
 }
 
-/// Returns the topic that each keyspace consumes (C10).
+/// Returns the topic that each keyspace consumes (C10), or did before a reset.
 fn topics(file: &ExportFile) -> Result<BTreeMap<Keyspace, Topic>> {
-    let mut topics = BTreeMap::new();
+    let mut sources = BTreeMap::new();
     for record in file.records()? {
         if let Record::Checkpoint(entry) = record?
             && let Some(text) = &entry.position
-            && let Some((keyspace, topic)) = topic_consumer(&entry.keyspace, text)
+            && let Some((keyspace, source)) = source_in(&entry.keyspace, text)
         {
-            topics.insert(keyspace, Topic::named(topic));
+            // Checkpoints are sorted by shard, so a current source overrides a forgotten topic.
+            sources.entry(keyspace).or_insert(source);
         }
     }
-    Ok(topics)
+    let topics = sources.into_iter().filter_map(|(keyspace, source)| match source {
+        Source::Topic(topic) => Some((keyspace, Topic::named(topic))),
+        Source::Table(_) => None,
+    });
+    Ok(topics.collect())
 }
 
 /// Returns the distinct positions of a keyspace's current shards, with `None` for those that have none.

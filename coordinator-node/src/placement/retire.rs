@@ -6,6 +6,7 @@ use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::{BusError, Keyspace, Member, Position, Topic, Work};
 
 use super::error::PlacementError;
+use super::source::forget_retired;
 use super::store::call;
 use super::{Placement, Result};
 use crate::runtime::topic_log::TopicLog;
@@ -15,7 +16,7 @@ impl Placement {
     /// fences stay.
     ///
     /// If the keyspace [consumed a topic](crate::OwnedShard::consume), this also removes its mark, so
-    /// best-effort publishers stop storing that topic's messages. To replay a topic,
+    /// best-effort publishers stop storing that topic's messages when they restart. To replay a topic,
     /// [reset](Self::reset_checkpoints) the checkpoints instead, which keeps the mark.
     ///
     /// # Errors
@@ -55,6 +56,7 @@ impl Placement {
                     call(log.unmark(keyspace), BusError::kind).await?;
                 }
             }
+            forget_retired(store, keyspace).await?;
             Ok(previous)
         })
     }

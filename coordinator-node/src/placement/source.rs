@@ -28,7 +28,7 @@ fn forget<'f>(store: &'f Store, keyspace: &'f Keyspace) -> Precompiled<'f, Resul
         let mut retries = store.retries();
         loop {
             let old = call(record.read(), CheckpointError::kind).await?;
-            if call(record.swap(&old, None), CheckpointError::kind).await? {
+            if call(record.forget(&old), CheckpointError::kind).await? {
                 #[cfg(feature = "postgres")]
                 super::tables::forget(store, keyspace).await?;
                 let unknown = || (!old.is_empty()).then(|| "an unknown source".to_owned());
@@ -37,6 +37,16 @@ fn forget<'f>(store: &'f Store, keyspace: &'f Keyspace) -> Precompiled<'f, Resul
             retries.wait().await?;
         }
     })
+}
+
+/// Call this after a retired consumer's positions have been deleted, so that a move ignores its topic.
+pub(super) async fn forget_retired(store: &Store, keyspace: &Keyspace) -> Result<()> {
+    let record = SourceRecord::new(store.checkpoints()?, store.group(), keyspace);
+    let mut retries = store.retries();
+    while !call(record.clear_forgotten_topic(), CheckpointError::kind).await? {
+        retries.wait().await?;
+    }
+    Ok(())
 }
 
 /// Call this after overwriting every position of a keyspace.

@@ -1,7 +1,8 @@
 //! The record of which table or topic a keyspace's positions belong to (C10).
 //!
 //! It is a [page](super::pages) with one line of [fields](super::fields): the keyspace, `topic` or
-//! `table`, and then the source. A later version can append fields.
+//! `table`, and then the source. A later version can append fields. A second page keeps a forgotten
+//! topic, whose messages still await the consumer (U36).
 
 use std::fmt;
 
@@ -12,6 +13,7 @@ use crate::runtime::fields;
 use crate::runtime::pages::{Page, Pages};
 
 const SHARD: ShardId = ShardId::new(0);
+const FORGOTTEN_TOPIC: ShardId = ShardId::new(1);
 
 /// What a keyspace consumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,15 +91,13 @@ impl fmt::Display for Source {
     }
 }
 
-/// Returns the keyspace and its topic, if a checkpoint in `location` is the record of a topic consumer.
+/// Returns the keyspace and its source, if a checkpoint in `location` is a page of a record. The current
+/// source is in the first page.
 #[cfg(feature = "export")]
-pub(crate) fn topic_consumer(location: &str, text: &str) -> Option<(Keyspace, String)> {
+pub(crate) fn source_in(location: &str, text: &str) -> Option<(Keyspace, Source)> {
     location.strip_prefix("coordinator:source:")?;
     let keyspace = Keyspace::from(fields::split(&text.replace("%00", "\0")).next()?);
-    match Source::decode(text, &keyspace)? {
-        Source::Topic(topic) => Some((keyspace, topic)),
-        Source::Table(_) => None,
-    }
+    Source::decode(text, &keyspace).map(|source| (keyspace, source))
 }
 
 /// One keyspace's record.
@@ -136,14 +136,30 @@ impl<'a> SourceRecord<'a> {
         Ok(Recorded { source: Source::decode(page.text(), self.keyspace), page })
     }
 
-    /// Replaces or clears the record. Returns `false` if another process wrote first.
-    pub(crate) async fn swap(
-        &self,
-        old: &Recorded,
-        new: Option<&Source>,
-    ) -> Result<bool, CheckpointError> {
-        let text = new.map(|source| source.encode(self.keyspace)).unwrap_or_default();
-        self.pages.swap(SHARD, &old.page, text).await
+    /// Replaces the record. Returns `false` if another process wrote first.
+    pub(crate) async fn swap(&self, old: &Recorded, new: &Source) -> Result<bool, CheckpointError> {
+        self.pages.swap(SHARD, &old.page, new.encode(self.keyspace)).await
+    }
+
+    /// Clears the record, but keeps the name of a topic. Returns `false` if another process wrote first.
+    pub(crate) async fn forget(&self, old: &Recorded) -> Result<bool, CheckpointError> {
+        if old.is_empty() {
+            return Ok(true);
+        }
+        let is_topic = matches!(old.source, Some(Source::Topic(_)));
+        let topic = if is_topic { old.page.text() } else { "" };
+        Ok(self.set_forgotten_topic(topic).await?
+            && self.pages.swap(SHARD, &old.page, String::new()).await?)
+    }
+
+    /// Drops the name that [`Self::forget`] kept. Returns `false` if another process wrote first.
+    pub(crate) async fn clear_forgotten_topic(&self) -> Result<bool, CheckpointError> {
+        self.set_forgotten_topic("").await
+    }
+
+    async fn set_forgotten_topic(&self, text: &str) -> Result<bool, CheckpointError> {
+        let old = self.pages.read(FORGOTTEN_TOPIC).await?;
+        self.pages.swap(FORGOTTEN_TOPIC, &old, text.to_owned()).await
     }
 }
 

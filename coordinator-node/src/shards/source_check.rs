@@ -96,7 +96,7 @@ async fn check(
         let attempts = AtomicU32::new(0);
         let swap = || {
             attempts.fetch_add(1, Ordering::Relaxed);
-            record.swap(&old, Some(&new)).boxed()
+            record.swap(&old, &new).boxed()
         };
         let is_written = retry(lease, "save", Purpose::Startup, swap).await?;
         // Only the writer logs. A retry is also refused if our own first attempt took effect.

@@ -74,6 +74,22 @@ async fn a_reset_keeps_the_mark_and_a_deletion_removes_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn removing_a_mark_causes_no_gap_for_a_running_publisher() {
+    let store = MemoryStore::new();
+    let script = node(&store, "publisher").await;
+    let mut live = script.bus().subscribe(&ORDERS).await.unwrap();
+    publish(&script, &["1"]).await;
+    run_consumer(&store).await;
+    publish(&script, &["2"]).await;
+    script.placement().delete_checkpoints("shipping").await.unwrap();
+    publish(&script, &["3"]).await;
+    for expected in ["1", "2", "3"] {
+        assert!(matches!(live.next().await, Some(Incoming::Message(it)) if it.payload == expected));
+    }
+    timeout(Duration::from_secs(10), live.next()).await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_keyspace_only_marks_its_latest_topic() {
     const REFUNDS: Topic<String> = Topic::new("refunds");
     let store = MemoryStore::new();

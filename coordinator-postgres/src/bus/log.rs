@@ -171,7 +171,7 @@ pub(super) async fn reject_restored(connections: &Connections) -> Result<(), Con
 
 /// Marks the log as in use without waiting for the janitor's first run. From then on, messages
 /// published from SQL are stored too (U21). Warns if the recorded retention differs from ours. With
-/// `cleanup` off, only an explicit retention is recorded (U14).
+/// `cleanup` off, only an explicit retention is recorded, and it never replaces a longer one (U14).
 pub(super) async fn record_use(connections: &Connections) -> Result<(), ConnectError> {
     let is_explicit = connections.config.has_explicit_retention();
     if !connections.config.cleanup && !is_explicit {
@@ -179,10 +179,16 @@ pub(super) async fn record_use(connections: &Connections) -> Result<(), ConnectE
     }
     let retention = milliseconds(connections.config.retention);
     let uses_counter = connections.config.cursors == Cursors::Counter;
+    // Otherwise, the janitor records it.
+    let raise = if connections.config.cleanup {
+        ""
+    } else {
+        ", raised as (update {schema}.log_kept set retention = $1 where retention < $1)"
+    };
     let statement = format!(
         "with noted as (
             insert into {{schema}}.log_kept (retention, counted) values ($1, $2) on conflict do nothing returning 1
-        ) select null::bigint, pg_catalog.pg_notify({{schema}}.channel(), '{}')::text from noted
+        ){raise} select null::bigint, pg_catalog.pg_notify({{schema}}.channel(), '{}')::text from noted
         union all select k.retention, null from {{schema}}.log_kept as k where k.retention <> $1",
         NotificationKind::Log.payload(&first_use_subject())
     );

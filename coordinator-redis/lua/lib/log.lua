@@ -7,6 +7,8 @@
 --   tidy     when the log is next trimmed
 --   kept     the recorded retention, in milliseconds
 --   entries  the recorded entry limit; older releases ignore it
+--   wanted   the retention of a process with `cleanup=false`, which replaces the default until `kept`
+--            is set; unlike that, it gives the stream no expiry
 local numbers = require('numbers')
 local now = require('clock').now
 
@@ -33,10 +35,32 @@ local function keep_metadata(meta_key, lifetime)
   end
 end
 
+-- Records the limits of a process with `cleanup=false`, unless they are ''. It must not cause a
+-- deletion, so it never lowers a limit (U14).
+local function raise_limits(stream_key, meta_key, retention, max_entries)
+  if retention == '' and max_entries == '' then
+    return
+  end
+  local kept, wanted, entries = unpack(redis.call('HMGET', meta_key, 'kept', 'wanted', 'entries'))
+  if max_entries ~= '' and tonumber(max_entries) > tonumber(entries or 0) then
+    redis.pcall('HSET', meta_key, 'entries', max_entries)
+  end
+  if retention ~= '' and tonumber(retention) > tonumber(kept or wanted or 0) then
+    redis.pcall('HSET', meta_key, kept and 'kept' or 'wanted', retention)
+    if kept then
+      redis.pcall('PEXPIRE', stream_key, numbers.format(retention * 2))
+    end
+  end
+end
+
 -- Returns the log's identity and the number of its last message, and renews the metadata for at
 -- least the reader's `lifetime` (U30). Also records the reader's `retention` and `max_entries`,
 -- unless they are '', because the topic's publishers may set none (U14).
-local function open(stream_key, meta_key, lifetime, retention, max_entries)
+local function open(stream_key, meta_key, lifetime, retention, max_entries, cleanup)
+  if cleanup == '' then
+    raise_limits(stream_key, meta_key, retention, max_entries)
+    retention, max_entries = '', ''
+  end
   local birth, stored_retention, stored_max_entries, last_number =
     unpack(redis.call('HMGET', meta_key, 'birth', 'kept', 'entries', 'last'))
   local log_identity = identity(meta_key, birth)
@@ -58,4 +82,9 @@ local function open(stream_key, meta_key, lifetime, retention, max_entries)
   return log_identity, last_number or '0'
 end
 
-return { identity = identity, keep_metadata = keep_metadata, open = open }
+return {
+  identity = identity,
+  keep_metadata = keep_metadata,
+  open = open,
+  raise_limits = raise_limits,
+}

@@ -86,9 +86,11 @@ impl Log {
     pub(super) fn new(connections: Arc<Connections>) -> Self {
         let database = DatabaseHeader::new(connections.database);
         let config = &connections.config;
-        let has_limits = config.durable && config.cleanup;
-        let retention = config.explicit_retention().filter(|_| has_limits);
-        let max_entries = config.explicit_log_entries().filter(|_| has_limits);
+        // Without cleanup, a limit can only make other processes keep more than they would by default.
+        let applies = |exceeds_default| config.durable && (config.cleanup || exceeds_default);
+        let retention = config.explicit_retention().filter(|it| applies(*it > DEFAULT_RETENTION));
+        let max_entries =
+            config.explicit_log_entries().filter(|it| applies(*it > DEFAULT_LOG_ENTRIES));
         Self {
             retention: retention.map(|retention| retention.min(MAX_RETENTION)),
             max_entries: max_entries.map(|entries| entries.min(MAX_ENTRIES)),
@@ -203,10 +205,7 @@ impl Log {
         topic: &Topic,
         cursor: Option<&Cursor>,
     ) -> Result<bool, StoreError> {
-        let Ok(positions) = cursor.map(|cursor| position::read_cursor(cursor, 1)).transpose()
-        else {
-            return Ok(false);
-        };
+        let positions = cursor.and_then(|cursor| position::read_cursor(cursor, 1).ok());
         let position = positions.into_iter().flatten().next().unwrap_or_default();
         // Entry IDs follow the clock, so they can be compared even if the log was replaced (U15).
         let end = self.end(topic).await?;
@@ -230,13 +229,14 @@ impl Log {
     }
 
     /// Returns the arguments of every read: how many milliseconds the topic's metadata should outlast
-    /// it, and our limits. The metadata must survive until the next poll, however short the retention
+    /// it, our limits, and whether we clean up. The metadata must survive until the next poll, however short the retention
     /// is (U30).
     fn reader_args(&self) -> Vec<Bytes> {
         let retention = self.connections.config.retention.min(MAX_RETENTION);
         let lifetime = (retention * 4).max(self.rotation.lap() * 2);
         let [retention, max_entries] = self.limits();
-        vec![lifetime.as_millis().to_string().into(), retention, max_entries]
+        let cleanup = or_empty(self.connections.config.cleanup.then_some(1));
+        vec![lifetime.as_millis().to_string().into(), retention, max_entries, cleanup.into()]
     }
 
     /// Returns our retention in milliseconds and our entry limit, each empty if we set none.

@@ -56,9 +56,7 @@ pub(in crate::bus) async fn has_unread(
         cursor::read(cursor, Cursors::Watermark, &log_topics)
             .or_else(|_| cursor::read(cursor, Cursors::Counter, &log_topics))
     };
-    let Ok(parsed) = position.map(parse).transpose() else {
-        return Ok(false);
-    };
+    let parsed = position.and_then(|cursor| parse(cursor).ok());
     let (xid, id, number) = match parsed.as_ref().map(|parsed| &parsed.position) {
         None => (0, 0, None),
         Some(LogPosition::Watermark { xid, id }) => (*xid, *id, None),

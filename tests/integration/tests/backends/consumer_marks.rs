@@ -48,7 +48,7 @@ async fn next(consumer: &mut TopicConsumer<'_, String>) -> String {
 async fn has_unread(url: &str, shard: &OwnedShard) -> bool {
     let bus = coordinator_node::connect(url).await.unwrap().bus.unwrap();
     let log = find_consumer_log(&*bus, &WIRE).await.unwrap().unwrap();
-    assert!(!log.has_unread(&WIRE, Some(&Cursor::new("another store's"))).await.unwrap());
+    assert!(log.has_unread(&WIRE, Some(&Cursor::new("another store's"))).await.unwrap());
     log.has_unread(&WIRE, shard.load().await.unwrap().as_ref()).await.unwrap()
 }
 
