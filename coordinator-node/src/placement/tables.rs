@@ -33,7 +33,8 @@ pub(super) async fn is_divided(store: &Store, keyspace: &Keyspace) -> Result<boo
     Ok(division_kind(store, keyspace).await?.is_some_and(|kind| kind != OWN_TABLES))
 }
 
-/// Makes the next claims accept their positions for whichever table and key they name.
+/// Makes the next claims accept their positions for whichever table they name, and for any key if the
+/// recorded one is gone.
 pub(super) async fn forget(store: &Store, keyspace: &Keyspace) -> Result<()> {
     let checkpoints = store.checkpoints()?;
     let clear = || table_records::clear(checkpoints, store.group(), keyspace);

@@ -8,6 +8,8 @@ use super::source_record::{Source, SourceRecord};
 
 /// The kind of division under which each shard can have a table of its own.
 pub(crate) const OWN_TABLES: &str = "own";
+/// Replaces the kind in a record that an operator has overridden.
+const FORGOTTEN: &str = "forgotten";
 
 /// Returns the kind of division that a keyspace's positions were saved for, as `divisions.sql` lists
 /// them. It is empty if it is unknown, and `None` unless the keyspace consumes a table.
@@ -21,7 +23,9 @@ pub(crate) async fn division_kind(
     };
     let records = pages.read_all().await?;
     let kinds = records.values().filter_map(|page| Some(page.text().split_once(' ')?.0));
-    if let Some(kind) = kinds.min_by_key(|kind| *kind != OWN_TABLES) {
+    if let Some(kind) =
+        kinds.filter(|kind| *kind != FORGOTTEN).min_by_key(|kind| *kind != OWN_TABLES)
+    {
         return Ok(Some(kind.to_owned()));
     }
     // No batch has been saved since the upgrade from 0.1.7.
@@ -36,7 +40,8 @@ pub(crate) async fn division_kind(
     Ok(Some(kind.to_owned()))
 }
 
-/// Empties every shard's record. Returns `false` if an open batch has locked one.
+/// Marks every shard's record as forgotten. It keeps its key, which the shards may still have to catch
+/// up by. Returns `false` if an open batch has locked one.
 pub(crate) async fn clear(
     store: &dyn CheckpointStore,
     group: &Group,
@@ -47,7 +52,9 @@ pub(crate) async fn clear(
     };
     let mut is_cleared = true;
     for (shard, page) in pages.read_all().await? {
-        is_cleared &= pages.swap(shard, &page, String::new()).await?;
+        if let Some((_, record)) = page.text().split_once(' ') {
+            is_cleared &= pages.swap(shard, &page, format!("{FORGOTTEN} {record}")).await?;
+        }
     }
     Ok(is_cleared)
 }

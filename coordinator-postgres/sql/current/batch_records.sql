@@ -2,11 +2,12 @@
 -- still belongs to the table (C13).
 --
 -- Shard N's record is checkpoint N of the keyspace `coordinator:table:HASH`, so that exports carry it
--- and operators can clear it. It is empty, or the division's kind, a space and a JSON object:
+-- and operators can clear it. It is the division's kind or `forgotten`, a space and a JSON object:
 --
 --   division   how the rows are divided, as in `divisions.sql`
 --   home       the result of `batch_home`
 --   storage    the OID and file of the ID column's sequence
+--   type       that sequence's type
 --   id, row    the shard's last row and its `row_witness`, which is null if the handler deleted it
 
 -- Returns the name of the keyspace that holds the records, as `event_table/records.rs` does.
@@ -28,10 +29,10 @@ begin
         else {schema}.xxh3_long(name) end;
 end $$;
 
--- Returns null for an empty record.
+-- Returns null for a forgotten record.
 create or replace function {schema}.parse_batch_record(stored text)
 returns jsonb language sql immutable as $$
-    select substr(nullif(stored, ''), strpos(stored, ' ') + 1)::jsonb
+    select case when stored not like 'forgotten %' then substr(stored, strpos(stored, ' '))::jsonb end
 $$;
 
 create or replace function {schema}.read_batch_record(records_id uuid, its_shard integer)
@@ -83,6 +84,55 @@ begin
         the_key, (prepared ->> 'records')::uuid, (prepared ->> 'shard')::integer, new_record);
 end $$;
 
+-- Writes the record of a shard that has a position, but has saved no batch since an upgrade or a
+-- restore. A loop calls this when it starts, because its first batch may only come after a reload.
+create or replace function {schema}.adopt_position(
+    the_key text, its_token bigint, the_table text, the_column text, shard_count integer,
+    key_column text, expression text, records_id uuid
+)
+returns void language plpgsql volatile set lock_timeout = '1s' as $$
+declare
+    its_shard constant integer := ({schema}.shard_of_key(the_key)).its_shard;
+    start record;
+begin
+    if {schema}.read_batch_record(records_id, its_shard) ->> 'home' = {schema}.batch_home()
+        or not exists (select from {schema}.batch_positions(the_key, its_shard + 1) as p
+            where p.shard = its_shard and p.passed > -9223372036854775808)
+    then
+        return;
+    end if;
+    start := {schema}.check_position(the_key, its_token, the_table::regclass, the_column,
+        {schema}.table_generation(the_table::regclass, {schema}.id_sequence(the_table, the_column)),
+        null, its_shard, shard_count, key_column, expression, records_id);
+    if start.is_changed then
+        perform {schema}.write_batch_record(the_key, records_id, its_shard, start.new_record);
+    end if;
+exception when others then
+    -- The first claim makes the same checks, and reports the problem.
+    null;
+end $$;
+
+-- Returns the `id` and `row` of a witness for a shard that has a position but no last row. It is the
+-- last row that the shards have passed, so no handler changes it any more.
+create or replace function {schema}.passed_witness(
+    the_key text, relation regclass, the_column text, shard_count integer, is_own boolean
+)
+returns jsonb language plpgsql volatile as $$
+declare
+    its_shard constant integer := ({schema}.shard_of_key(the_key)).its_shard;
+    the_id bigint;
+begin
+    if not pg_catalog.has_table_privilege(relation, 'select') or pg_catalog.row_security_active(relation)
+    then
+        return '{}';
+    end if;
+    select min(p.passed) into the_id from {schema}.batch_positions(the_key, shard_count) as p
+        where p.passed > -9223372036854775808 and (p.shard = its_shard or not is_own);
+    execute format('select coalesce(max(%1$I), $1) from %2$s where %1$I <= $1', the_column, relation)
+        into the_id using the_id;
+    return jsonb_build_object('id', the_id, 'row', {schema}.row_witness(relation, the_column, the_id));
+end $$;
+
 -- Returns a value that changes when a dump is restored, which invalidates the recorded OIDs.
 create or replace function {schema}.batch_home()
 returns text language sql volatile as $$
@@ -122,13 +172,22 @@ returns void language plpgsql volatile as $$
 declare
     max_witnesses constant integer := 16;
     its_shard constant integer := ({schema}.shard_of_key(the_key)).its_shard;
+    id_sequence constant oid := split_part(new_record ->> 'storage', '/', 1);
+    -- A restore creates every sequence before any index, and a new sequence's file has its OID.
+    is_as_restored constant boolean := new_record ->> 'storage' = id_sequence || '/' || id_sequence
+        and id_sequence < (select min(i.indexrelid) from pg_catalog.pg_index as i
+            where i.indrelid = '{schema}.checkpoint'::regclass);
     seen jsonb;
+    written xid;
     witness jsonb;
+    changed text[];
 begin
-    for seen in
-        select one from {schema}.batch_positions(the_key, shard_count) as p,
-            {schema}.read_batch_record(records_id, p.shard) as one
-        where one -> 'home' = new_record -> 'home' and one -> 'storage' <> new_record -> 'storage'
+    for seen, written in
+        select one, c.xmin from {schema}.batch_positions(the_key, shard_count) as p
+            join {schema}.checkpoint as c on c.keyspace_id = records_id and c.shard = p.shard,
+            {schema}.parse_batch_record(c.position) as one
+        where one -> 'storage' <> new_record -> 'storage'
+            and (one -> 'home' = new_record -> 'home' or not is_as_restored)
             and (one ->> 'id')::bigint <= p.passed
             and (p.shard = its_shard
                 or 'own' not in (one -> 'division' ->> 'kind', new_record -> 'division' ->> 'kind'))
@@ -136,16 +195,53 @@ begin
     loop
         witness := {schema}.row_witness(relation, the_column, (seen ->> 'id')::bigint);
         continue when witness is null;
-        if seen ->> 'row' is null or exists (
-            select from jsonb_each(witness) as now where seen -> 'row' -> now.key <> now.value)
+        changed := array(
+            select now.key from jsonb_each(witness) as now where seen -> 'row' -> now.key <> now.value);
+        if changed <> '{}' and seen -> 'home' = new_record -> 'home'
+            and starts_with(seen ->> 'storage', id_sequence || '/')
+            and seen -> 'type' <> new_record -> 'type'
         then
-            perform {schema}.refuse_batch('CO005', format('its sequence was restarted or replaced, '
-                'and row %s is not the row that was handled, so new rows would be skipped; to start '
-                'from the beginning, run `%s`; if the positions are still right, run `%s`',
-                seen ->> 'id', {schema}.checkpoint_command('reset --live', '--all ', the_key),
-                {schema}.checkpoint_command('forget-source', '', the_key)));
+            continue when {schema}.is_same_row_widened(
+                relation, the_column, id_sequence, (seen ->> 'id')::bigint, witness, changed, written);
+        end if;
+        if seen ->> 'row' is null or changed <> '{}' then
+            perform {schema}.refuse_batch('CO005', format('its sequence was restarted, altered or '
+                'replaced, and row %s is not the row that was handled; if you only updated or '
+                'converted handled rows, run `%s` to keep the positions; if you reloaded the table, '
+                'its new rows would be skipped, so run `%s` to handle every row from the beginning',
+                seen ->> 'id', {schema}.checkpoint_command('forget-source', '', the_key),
+                {schema}.checkpoint_command('reset --live', '--all ', the_key)));
         end if;
     end loop;
+end $$;
+
+-- Returns whether a row whose `changed` columns differ from its record is still the same row, given
+-- that the sequence has changed its type since transaction `written` saved that record (C13).
+--
+-- A new type hides a restart, so the row must predate the migration. Each changed column must also
+-- have been altered, or look like a mark, which has the same value in the neighboring row.
+create or replace function {schema}.is_same_row_widened(
+    relation regclass, the_column text, id_sequence oid, the_id bigint, witness jsonb, changed text[],
+    written xid
+)
+returns boolean language plpgsql volatile as $$
+declare
+    altered text[];
+    migration_age integer;
+    row_age integer;
+    neighbor_id bigint;
+    neighbor jsonb;
+begin
+    select array_agg(a.attname::text), least(min(age(a.xmin)),
+            (select age(s.xmin) from pg_catalog.pg_sequence as s where s.seqrelid = id_sequence))
+        into altered, migration_age from pg_catalog.pg_attribute as a
+        where a.attrelid = relation and age(a.xmin) between 0 and age(written);
+    execute format('select age(xmin), coalesce((select max(%1$I) from %2$s where %1$I < $1), '
+        '(select min(%1$I) from %2$s where %1$I > $1)) from %2$s where %1$I = $1', the_column, relation)
+        into row_age, neighbor_id using the_id;
+    neighbor := {schema}.row_witness(relation, the_column, neighbor_id);
+    return row_age >= migration_age and not exists (select from unnest(changed) as one
+        where one <> all (coalesce(altered, '{}')) and neighbor -> one is distinct from witness -> one);
 end $$;
 
 -- Lists every shard of a keyspace. One without a position has passed the lowest possible ID.

@@ -125,6 +125,7 @@ declare
         {schema}.wanted_division(relation, key_column, expression, its_shard, home);
     is_exempt constant boolean := wanted ->> 'kind' = 'own';
     division jsonb := wanted;
+    is_first boolean;
     old_record jsonb := {schema}.read_batch_record(records_id, its_shard);
 begin
     if not is_exempt and old_record -> 'division' is distinct from wanted then
@@ -139,21 +140,41 @@ begin
     -- Another shard may have switched before that locked our checkpoint.
     old_record := {schema}.read_batch_record(records_id, its_shard);
     if not is_exempt and old_record -> 'division' is distinct from wanted then
+        is_first := not exists (select from {schema}.checkpoint as c where c.keyspace_id = records_id
+            and c.position not like 'forgotten %' and (c.shard = its_shard or c.position not like 'own %'));
         division := {schema}.recorded_division(
             the_key, records_id, relation, the_column, shard_count, wanted, home);
+        if is_first and not ({schema}.reserve_division(records_id, shard_count, division)
+            and division = {schema}.recorded_division(
+                the_key, records_id, relation, the_column, shard_count, wanted, home))
+        then
+            -- Wait for the other claim's record. An empty batch saves a position too, so pick an ID.
+            if after = -9223372036854775808 then
+                execute format('select least(min(%I)::bigint - 1, $1) from %s', the_column, relation)
+                    into after using bound;
+            end if;
+            select after, '', true, false into upto, hash, is_held, is_changed;
+            return;
+        end if;
     end if;
 
-    new_record := jsonb_build_object('division', division, 'home', home,
+    new_record := coalesce(old_record, '{}') || jsonb_build_object('division', division, 'home', home,
         'storage', split_part(generation, '/', 1) || '/' || split_part(generation, '/', 2));
     if old_record -> 'storage' is distinct from new_record -> 'storage' then
+        new_record := new_record || jsonb_build_object('type', (select s.seqtypid
+            from pg_catalog.pg_sequence as s where s.seqrelid = split_part(generation, '/', 1)::oid));
         perform {schema}.check_witnesses(
             the_key, records_id, relation, the_column, shard_count, new_record);
     end if;
-    -- Keep the witness, unless the position was moved back to before it.
-    if (old_record ->> 'id')::bigint <= after and old_record ->> 'home' = home then
-        new_record := old_record || new_record;
+    -- Drop the witness if the position was moved back to before it.
+    if (old_record ->> 'id')::bigint > after then
+        new_record := new_record - 'id' - 'row';
     end if;
     is_changed := new_record is distinct from old_record;
+    if is_changed and not new_record ? 'id' and after > -9223372036854775808 then
+        new_record := new_record
+            || {schema}.passed_witness(the_key, relation, the_column, shard_count, is_exempt);
+    end if;
 
     hash := coalesce({schema}.division_hash(division, shard_count), expression);
     upto := bound;

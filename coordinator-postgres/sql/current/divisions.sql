@@ -115,8 +115,7 @@ declare
     furthest bigint;
     stored record;
     division jsonb;
-    col record;
-    is_changed boolean;
+    is_forgotten boolean;
 begin
     -- Read the positions first, because a batch commits its position and its record together.
     select min(p.passed), max(p.passed) into lowest, furthest
@@ -125,50 +124,27 @@ begin
     select c.position into stored from {schema}.checkpoint as c
         where c.keyspace_id = records_id and c.position is not null
             and (c.shard = its_shard or c.position not like 'own %')
-        order by c.position = '', c.shard <> its_shard, c.shard limit 1;
-    if found then
-        division := {schema}.parse_batch_record(stored.position) -> 'division';
-    else
+        order by c.position like 'forgotten %', c.shard <> its_shard, c.shard limit 1;
+    is_forgotten := stored.position like 'forgotten %';
+    if is_forgotten is null then
         division := {schema}.source_division(the_key, wanted);
         if division is null and lowest < furthest then
             division := {schema}.case_sensitive(wanted);
         end if;
+    elsif not is_forgotten or furthest > -9223372036854775808 then
+        division := substr(stored.position, strpos(stored.position, ' '))::jsonb -> 'division';
     end if;
-    if division is null then
+    if division ? 'key' then
+        division := {schema}.follow_key(
+            records_id, relation, the_column, division, home, lowest, furthest);
+    end if;
+    -- Forgetting the source only overrides a division that the shards can't catch up by.
+    if division is null or is_forgotten and not division ? 'key' then
         -- Unless an operator has vouched for the positions, this is a new consumer.
-        if stored.position is null or furthest = -9223372036854775808 then
+        if is_forgotten is null or furthest = -9223372036854775808 then
             perform {schema}.check_collation(relation, wanted, shard_count);
         end if;
         return wanted;
-    end if;
-
-    -- Follow a rename. Otherwise, as in a copy of the table, go by the name.
-    select a.attname, a.attnum, t.typcategory into col
-        from pg_catalog.pg_attribute as a join pg_catalog.pg_type as t on t.oid = a.atttypid,
-            lateral (select division ->> 'table' = home || '/' || relation::oid
-                and a.attnum = (division ->> 'number')::integer) as same (is_renamed)
-        where a.attrelid = relation and not a.attisdropped
-            and (same.is_renamed or a.attname = division ->> 'key')
-        order by same.is_renamed desc nulls last limit 1;
-    if found then
-        division := division || jsonb_build_object(
-            'key', col.attname, 'number', col.attnum, 'table', home || '/' || relation::oid);
-    elsif division ? 'key' then
-        division := jsonb_build_object('kind', 'dropped', 'text', division ->> 'key');
-    end if;
-    if division ->> 'kind' = 'integer' and col.typcategory <> 'N' then
-        division := division || '{"kind": "digits"}';
-        -- New rows may have any text, so only look until a shard has gone on with them.
-        if not exists (select from {schema}.checkpoint as c
-            where c.keyspace_id = records_id and c.position like 'digits %')
-        then
-            execute format('select exists (select from %1$s where %2$I > $1 and %2$I <= $2 and not %3$s)',
-                relation, the_column, {schema}.has_only_digits(quote_ident(col.attname)))
-                into is_changed using lowest, furthest;
-        end if;
-        if is_changed then
-            division := jsonb_build_object('kind', 'converted', 'text', col.attname);
-        end if;
     end if;
     if division = wanted
         or {schema}.division_hash(division, shard_count) = {schema}.division_hash(wanted, shard_count)
@@ -177,6 +153,95 @@ begin
     end if;
     perform {schema}.check_collation(relation, wanted, shard_count);
     return division;
+end $$;
+
+-- Returns a division by a key in terms of today's table, in which the shards are between `lowest` and
+-- `furthest`. Its kind is `dropped` or `converted` if the key's old values may be gone.
+create or replace function {schema}.follow_key(
+    records_id uuid, relation regclass, the_column text, division jsonb, home text, lowest bigint,
+    furthest bigint
+)
+returns jsonb language plpgsql volatile as $$
+declare
+    kind constant text := division ->> 'kind';
+    origin constant oid := case when starts_with(division ->> 'table', home || '/')
+        then split_part(division ->> 'table', '/', 3) end;
+    its_name text := division ->> 'key';
+    col record;
+    is_converted boolean;
+begin
+    -- A column keeps its number, also if its table becomes a partition. A copy only has the name.
+    if origin = relation or relation in (select pg_catalog.pg_partition_ancestors(origin)) then
+        select a.attname into its_name from pg_catalog.pg_attribute as a
+            where a.attrelid = origin and a.attnum = (division ->> 'number')::integer;
+    end if;
+    select a.attnum, t.typcategory into col
+        from pg_catalog.pg_attribute as a join pg_catalog.pg_type as t on t.oid = a.atttypid
+        where a.attrelid = relation and a.attname = its_name and not a.attisdropped;
+    if not found then
+        return jsonb_build_object('kind', 'dropped', 'text', division ->> 'key');
+    end if;
+
+    if kind = 'integer' and col.typcategory <> 'N' then
+        division := division || '{"kind": "digits"}';
+        -- New rows may have any text, so only look until a shard has gone on with them.
+        if not exists (select from {schema}.checkpoint as c
+            where c.keyspace_id = records_id and c.position like 'digits %')
+        then
+            execute format('select exists (select from %1$s where %2$I > $1 and %2$I <= $2 and not %3$s)',
+                relation, the_column, {schema}.has_only_digits(quote_ident(its_name)))
+                into is_converted using lowest, furthest;
+        end if;
+    elsif col.typcategory = 'U' and (kind = 'uuid' or not division ? 'number') then
+        -- Release 0.1.7 records a UUID as text.
+        division := division || '{"kind": "uuid"}';
+    elsif kind not in ('integer', 'digits') or col.typcategory <> 'N' then
+        -- Another type doesn't keep the text's spelling, such as capital letters or leading zeros.
+        is_converted := col.typcategory <> 'S';
+    end if;
+    if is_converted then
+        return jsonb_build_object('kind', 'converted', 'text', its_name);
+    end if;
+    return division || jsonb_build_object(
+        'key', its_name, 'number', col.attnum, 'table', home || '/' || relation::oid);
+end $$;
+
+-- Returns whether a claim that has found no record may use `division`. If so, claims with any other
+-- division get false until this transaction ends. Read the records again afterward.
+create or replace function {schema}.reserve_division(
+    records_id uuid, shard_count integer, division jsonb
+)
+returns boolean language plpgsql volatile set lock_timeout = '500ms' as $$
+declare
+    keyspace_lock constant integer := hashtext('{schema} division ' || records_id);
+    division_lock constant integer := hashtext(coalesce(
+        {schema}.division_hash(division, shard_count), division ->> 'hash', division ->> 'kind'));
+begin
+    -- The lock is shared, so that the first batches of shards that agree can run together.
+    perform pg_catalog.pg_advisory_xact_lock_shared(keyspace_lock, division_lock);
+    if exists (select from pg_catalog.pg_locks as held
+        where held.locktype = 'advisory' and held.objsubid = 2 and held.classid = keyspace_lock::oid
+            and held.objid <> division_lock::oid
+            and held.database = (select d.oid from pg_catalog.pg_database as d
+                where d.datname = pg_catalog.current_database()))
+    then
+        raise lock_not_available;
+    end if;
+    if pg_catalog.current_setting('transaction_isolation') in ('repeatable read', 'serializable') then
+        begin
+            -- A query can't see a record that is newer than the snapshot, but an insert fails on it.
+            insert into {schema}.checkpoint (keyspace_id, shard, group_name, keyspace, fence)
+                select records_id, s, '', '', 0 from generate_series(0, shard_count - 1) as s
+                on conflict do nothing;
+            raise exception 'undo the insert';
+        exception when raise_exception then
+            null;
+        end;
+    end if;
+    return true;
+exception when lock_not_available or serialization_failure then
+    -- This releases the lock.
+    return false;
 end $$;
 
 -- Returns the division that release 0.1.7 has put in a keyspace's source record (C10), or null.
@@ -295,7 +360,7 @@ begin
             'shard, run `%s` instead',
             format(case division ->> 'kind' when 'expression' then 'the expression `%s`'
                 when 'dropped' then 'the key "%s" that no longer exists'
-                when 'converted' then 'the integers that key "%s" used to have'
+                when 'converted' then 'the values that key "%s" used to have'
                 else 'shards that each take a whole table' end, division ->> 'text'),
             {schema}.checkpoint_command('forget-source', '', the_key)));
     end if;

@@ -7,6 +7,7 @@ use coordinator_core::{ErrorKind, with_causes};
 use tokio::time::sleep;
 
 use super::BatchConfig;
+use super::batch::Consumer;
 use super::poller::Poller;
 use crate::pool::Pool;
 use crate::query::{PortableParam, Row};
@@ -19,6 +20,8 @@ const IDENTIFY: &str = "select seen.id_sequence::oid::bigint, c.oid::bigint, n.n
     left join pg_catalog.pg_namespace as n on n.oid = c.relnamespace";
 const IS_OTHER: &str =
     "select {schema}.is_other_source($1, $2, $3, $4::bigint::oid, $5::bigint::oid)";
+const ADOPT: &str = "select true from {schema}.adopt_position($1, $2::text::bigint, $3, $4, \
+    $5::bigint::integer, $6, $7, $8::text::uuid)";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The table that a loop reads, as the server names it.
@@ -74,6 +77,23 @@ pub(super) async fn is_other_source(
         Ok::<bool, StoreError>(row.try_get(0)?)
     };
     read.await.map_err(|error| with_causes(&error))
+}
+
+/// Records what a position from before an upgrade or a restore was saved for (C13).
+pub(super) async fn adopt_position(pool: &Pool, consumer: &Consumer) -> Result<(), StoreError> {
+    let Consumer { table, column, config, guard, count, records, .. } = consumer;
+    // The claim reports a lost lease.
+    let Ok((key, token)) = guard.lease().map(|it| (it.key.to_string(), it.token.get().to_string()))
+    else {
+        return Ok(());
+    };
+    let count = i64::from(count.get());
+    let key_column = config.key.clone().unwrap_or_default();
+    let expression = config.expression.clone().unwrap_or_default();
+    let records = records.to_string();
+    rows(pool, ADOPT, &[&key, &token, table, column, &count, &key_column, &expression, &records])
+        .await?;
+    Ok(())
 }
 
 /// Retries through an outage, which the table's poller logs.

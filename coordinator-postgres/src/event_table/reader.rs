@@ -238,6 +238,10 @@ impl ShardReader {
         if is_first && let Some(division) = &self.division {
             self.poller.check_key(&division.key).await;
         }
+        if is_first {
+            let adopted = identity::adopt_position(&self.poller.pool, &self.consumer).await;
+            adopted.map_err(|error| self.rejected(with_causes(&error)))?;
+        }
         if let Some(pause) = self.consumer.hold.pause() {
             sleep(pause).await;
         }

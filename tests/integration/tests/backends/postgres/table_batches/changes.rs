@@ -4,8 +4,9 @@ use coordinator_core::Position;
 use coordinator_node::StartPositions;
 use coordinator_postgres::BatchConfig;
 
-use super::assert_fails;
 use super::ledger::Ledger;
+use super::{assert_fails, next};
+use crate::postgres::waits::until_rows;
 
 const DELETE: &str = "delete from {table} where {rows}";
 const MARK: &str = "update {table} set status = 'sent' where {rows}";
@@ -83,9 +84,9 @@ pub(super) async fn a_witness_ignores_new_columns_and_the_sessions_settings() {
     let Some(mut ledger) = Ledger::new().await else { return };
     ledger.handler = "set local timezone = 'Asia/Tokyo'; set local datestyle = 'German'";
     ledger.leave_unlevel().await;
-    ledger.run(&format!("alter table {{table}} add added int default 1; {WIDEN}")).await;
+    ledger.run(&format!("alter table {{table}} add added int default 1; {RESTART_HIGHER}")).await;
     ledger.insert(7).await;
-    ledger.assert_exact("after widening").await;
+    ledger.assert_exact("after the restart").await;
 }
 
 /// C13.
@@ -121,6 +122,81 @@ pub(super) async fn a_reloaded_or_replaced_table_is_refused_by_every_shard() {
             ledger.fleet.operate(async |it| it.reset_checkpoints(keyspace, None, start).await);
         reset.await.unwrap();
         ledger.assert_exact(change).await;
+    }
+}
+
+#[tokio::test]
+async fn a_reload_is_refused_if_no_row_was_handled_since_a_restore() {
+    let Some(mut ledger) = Ledger::private().await else { return };
+    for is_reloaded in [false, true] {
+        ledger.leave_unlevel().await;
+        ledger.stop().await;
+        ledger.run("update {table} set status = 'archived'").await;
+        ledger.fleet.dump_and_restore().await;
+        if is_reloaded {
+            ledger.run(TRUNCATE).await;
+            ledger.insert(80).await;
+            assert_fails(ledger.step_shard(0).await, "is not the row that was handled");
+        } else {
+            ledger.assert_exact("after the restore").await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_reload_is_refused_if_no_row_was_handled_since_an_upgrade() {
+    for handler in ["", DELETE] {
+        let Some(mut ledger) = Ledger::new().await else { return };
+        ledger.handler = handler;
+        ledger.insert(9).await;
+        ledger.assert_exact("before the upgrade").await;
+        ledger.record_as_last_release("integer key", "account").await;
+        let mut idle = ledger.loops(&[0]).await;
+        let records = "select from {schema}.checkpoint where keyspace like 'coordinator:table:%'";
+        let records = ledger.fleet.store.sql(records);
+        tokio::select! {
+            batch = next(&mut idle[0]) => panic!("the table has no new rows, but got {batch:?}"),
+            () = until_rows(&ledger.fleet.store.client, &records, 1) => {}
+        }
+        drop(idle);
+        ledger.stop().await;
+        ledger.run(TRUNCATE).await;
+        ledger.insert(20).await;
+        assert_fails(ledger.step_shard(1).await, "is not the row that was handled");
+    }
+}
+
+#[tokio::test]
+async fn widening_the_id_accepts_marked_rows_and_converted_columns() {
+    let payload = "alter table {table} add payload json \
+        default json_build_object('serial', nextval('{schema}.serials'))";
+    for change in [
+        "update {table} set status = 'archived', at = now()",
+        "alter table {table} alter payload type jsonb",
+    ] {
+        let Some(mut ledger) = Ledger::new().await else { return };
+        ledger.run(payload).await;
+        ledger.leave_unlevel().await;
+        ledger.run(change).await;
+        ledger.run(WIDEN).await;
+        ledger.insert(7).await;
+        ledger.assert_exact(change).await;
+    }
+}
+
+#[tokio::test]
+async fn widening_the_id_does_not_hide_a_reload() {
+    let reload = "insert into {table} select from generate_series(1, 40)";
+    // Only `at` differs from the handled rows, and it is the same in all the new ones.
+    let replay = "select setval('{schema}.serials', 1, false)";
+    for steps in [[TRUNCATE, reload, WIDEN, ""], [TRUNCATE, WIDEN, replay, reload]] {
+        let Some(mut ledger) = Ledger::new().await else { return };
+        ledger.leave_unlevel().await;
+        ledger.stop().await;
+        for step in steps {
+            ledger.run(step).await;
+        }
+        assert_fails(ledger.step_shard(0).await, "is not the row that was handled");
     }
 }
 

@@ -121,6 +121,103 @@ pub(super) async fn a_division_that_is_gone_is_refused_until_the_shards_are_leve
 }
 
 #[tokio::test]
+async fn a_key_whose_values_may_have_changed_is_refused() {
+    let uuid = "upper(gen_random_uuid()::text)";
+    let replace = "alter table {table} add other text default gen_random_uuid(); \
+        alter table {table} drop name; alter table {table} rename other to name";
+    let retype = |to| {
+        format!(
+            "alter table {{table}} alter name drop default, alter name type {to} using name::{to}"
+        )
+    };
+    for (values, change, problem) in [
+        (uuid, retype("uuid"), "used to have"),
+        ("'00' || nextval('{schema}.serials')", retype("bigint"), "used to have"),
+        (uuid, replace.to_owned(), "no longer exists"),
+    ] {
+        let Some(mut ledger) = Ledger::new().await else { return };
+        ledger.run(&format!("alter table {{table}} add name text default {values}")).await;
+        ledger.config = "name".into();
+        ledger.leave_unlevel().await;
+        ledger.run(&change).await;
+        assert_fails(ledger.step_shard(2).await, problem);
+        ledger.forget_source().await;
+        ledger.step_shard(2).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_key_can_be_renamed_while_its_table_becomes_a_partition() {
+    let Some(mut ledger) = Ledger::new().await else { return };
+    ledger.leave_unlevel().await;
+    ledger.stop().await;
+    let migration = "alter table {table} rename account to customer; \
+        alter table {table} rename to first; \
+        create table {table} (like {schema}.first including all) partition by range (id); \
+        alter table {table} attach partition {schema}.first default";
+    ledger.run(migration).await;
+    ledger.config = "customer".into();
+    ledger.insert(7).await;
+    ledger.assert_exact("after the migration").await;
+}
+
+/// Shard 0's first batch is still open when shard 1 claims with another key.
+#[tokio::test]
+pub(super) async fn the_first_batches_of_a_keyspace_agree_on_one_key() {
+    let Some(mut ledger) = Ledger::new().await else { return };
+    ledger.insert(28).await;
+    let batch = next(&mut ledger.loops(&[0]).await[0]).await.unwrap();
+    let mut slow = ledger.session().await;
+    let mut tx = slow.transaction().await.unwrap();
+    let claimed = batch.claim_in(&mut tx).await.unwrap();
+    tx.batch_execute("set local idle_in_transaction_session_timeout = 0").await.unwrap();
+    ledger.applied.extend(claimed.ids());
+
+    ledger.config = "tenant".into();
+    assert_eq!(ledger.step_shard(1).await.unwrap(), NOTHING);
+    claimed.save_in(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+    ledger.assert_exact("after the first batch").await;
+}
+
+/// Shard 1 takes its snapshot, and is then delayed until shard 0 has committed the first record.
+#[tokio::test]
+async fn a_first_batch_notices_a_record_that_its_snapshot_hides() {
+    let Some(mut ledger) = Ledger::new().await else { return };
+    ledger.insert(28).await;
+    ledger.config = "tenant".into();
+    let batch = next(&mut ledger.loops(&[1]).await[0]).await.unwrap();
+    let key = ledger.process().await.shards[1].lease().unwrap().key.clone();
+    let gate = ledger.session().await;
+    let close = format!("select pg_advisory_lock({{schema}}.batch_lock('{key}'))");
+    gate.batch_execute(&ledger.fleet.store.sql(&close)).await.unwrap();
+    let mut session = ledger.session().await;
+    session.batch_execute("set default_transaction_isolation = 'repeatable read'").await.unwrap();
+    let pid: i32 = session.query_one("select pg_backend_pid()", &[]).await.unwrap().get(0);
+    let waiting = format!("select from pg_locks where pid = {pid} and not granted");
+    ledger.config = "account".into();
+    let overtake = async {
+        until_rows(&ledger.fleet.store.client, &waiting, 1).await;
+        ledger.step_shard(0).await.unwrap();
+        gate.batch_execute("select pg_advisory_unlock_all()").await.unwrap();
+    };
+    let (ids, ()) = tokio::join!(commit(&batch, &mut session), overtake);
+    assert_eq!(ids.unwrap(), NOTHING);
+    ledger.assert_exact("after the first batch").await;
+}
+
+#[tokio::test]
+async fn forgetting_the_source_during_a_change_of_key_applies_each_row_once() {
+    let Some(mut ledger) = Ledger::new().await else { return };
+    ledger.leave_unlevel().await;
+    ledger.forget_source().await;
+    ledger.config = "tenant".into();
+    ledger.insert(14).await;
+    ledger.assert_exact("after forgetting").await;
+    assert_divided_by(&mut ledger, "tenant").await;
+}
+
+#[tokio::test]
 async fn forgetting_the_source_accepts_an_equivalent_expression() {
     let Some(mut ledger) = Ledger::new().await else { return };
     ledger.config = expression("account");

@@ -183,8 +183,8 @@ fn waiting_for_a_stuck_shard_is_caught() {
 fn losing_a_renamed_key_is_caught() {
     assert_caught(Mutant {
         rule: "C12",
-        function: "recorded_division",
-        find: "same.is_renamed or ",
+        function: "follow_key",
+        find: "origin = relation or ",
         replace: "",
         caught_by: divisions::a_renamed_key_holds_no_shard_back,
     });
@@ -198,6 +198,17 @@ fn accepting_a_division_that_is_gone_is_caught() {
         find: "not division ? 'key'",
         replace: "false",
         caught_by: divisions::a_division_that_is_gone_is_refused_until_the_shards_are_level,
+    });
+}
+
+#[test]
+fn starting_with_two_keys_is_caught() {
+    assert_caught(Mutant {
+        rule: "C12",
+        function: "reserve_division",
+        find: "raise lock_not_available",
+        replace: "null",
+        caught_by: divisions::the_first_batches_of_a_keyspace_agree_on_one_key,
     });
 }
 
