@@ -120,16 +120,16 @@ impl Connection {
     }
 
     /// Divides a batch into runs of frames, and returns whether each is stored (U36).
-    fn runs<'a>(&self, batch: &'a [Frame]) -> Vec<(&'a [Frame], bool)> {
+    fn runs<'a>(&'a self, batch: &'a [Frame]) -> impl Iterator<Item = (&'a [Frame], bool)> {
         let state = self.server.state.lock();
-        let mut stored = self.stored_topics.lock();
         let topics = batch.iter().map(|frame| &frame.topic);
-        stored.extend(topics.filter(|topic| state.data.log.is_marked(topic)).cloned());
-        let is_stored = |frame: &Frame| self.is_durable || stored.contains(&frame.topic);
+        let marked = topics.filter(|topic| state.data.log.is_marked(topic));
+        self.stored_topics.lock().extend(marked.cloned());
+        let is_stored =
+            |frame: &Frame| self.is_durable || self.stored_topics.lock().contains(&frame.topic);
         batch
-            .chunk_by(|one, next| is_stored(one) == is_stored(next))
-            .map(|frames| (frames, frames.first().is_some_and(is_stored)))
-            .collect()
+            .chunk_by(move |one, next| is_stored(one) == is_stored(next))
+            .map(move |frames| (frames, frames.first().is_some_and(is_stored)))
     }
 
     /// Appends the frames to the log. As on real stores, messages on channels aren't stored, and
