@@ -592,9 +592,11 @@ async fn shards_fail_over_immediately_after_a_kill() {
         nodes.push(node);
     }
     // Wait until every process has its shards, or there would be nothing to take over.
+    let mut last_report = None;
     for node in &mut nodes {
         for _ in 0..4 {
-            node.until("elected jobs/", LONG).await.expect("the node should get four shards");
+            let elected = node.until("elected jobs/", LONG).await;
+            last_report = Some(elected.expect("the node should get four shards"));
         }
     }
     until_watched(&client(schema.url()).await, &schema, 3).await;
@@ -602,7 +604,11 @@ async fn shards_fail_over_immediately_after_a_kill() {
     let at = killed.kill().expect("killed");
     // Each report ends with the remaining trust window in nanoseconds.
     let mut trusted_until = Duration::ZERO;
+    let mut reports = Vec::from_iter(last_report);
     while let Some(event) = killed.next().await {
+        reports.push(event);
+    }
+    for event in reports {
         if event.text.starts_with("acts ") || event.text.starts_with("elected ") {
             let left = event.text.rsplit(' ').next().and_then(|left| left.parse().ok());
             trusted_until =
