@@ -7,7 +7,7 @@ use coordinator_core::{FencingToken, Position, ShardId, StoredCheckpoint};
 use coordinator_servers::skip::found;
 use coordinator_servers::{Redis, RedisProgram};
 use jiff::Timestamp;
-use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
+use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 use serde_json::{Value, json};
 
 use crate::lab::{Lab, MAX_WAIT, Process};
@@ -104,12 +104,12 @@ fn every_due_time_is_accounted_for_when_redis_restarts_empty_within_the_ttl() {
 }
 
 #[test]
-fn due_times_are_reported_as_unknown_when_redis_restarts_empty_after_the_ttl() {
+fn due_times_are_unknown_when_redis_restarts_empty_while_the_leader_is_suspended() {
     redis_restarts_empty(SHORT_TTL, SHORT_TTL + 2);
 }
 
 /// Runs come due during both the outage and the quarantine. Only those in the outage are in doubt,
-/// and only if the leader has lost its lease.
+/// and only if the leader has lost its lease and didn't witness the restart (J11).
 fn redis_restarts_empty(ttl: i64, outage: i64) {
     let Some((mut server, url)) = start_redis(ttl) else {
         return;
@@ -117,15 +117,20 @@ fn redis_restarts_empty(ttl: i64, outage: i64) {
     let fleet = Fleet::new(&url, EVERY_SECOND, ttl);
     let mut leader = fleet.member();
     next_run(&mut leader);
+    let lost_lease = outage > ttl;
+    if lost_lease {
+        leader.child.signal(SIGSTOP);
+    }
     server.crash().unwrap();
     let crashed = now();
     until(|| now() >= crashed + outage);
     server.start_again().unwrap();
+    leader.child.signal(SIGCONT);
     while next_run(&mut leader) <= crashed + outage {}
     let resumed = next_run(&mut leader);
     stop(&mut leader);
 
-    let (log, lost_lease) = (&leader.seen, outage > ttl);
+    let log = &leader.seen;
     let is_reported = log.contains(LOSS_WARNING) || !lost_lease && log.contains("skipped the run");
     assert!(is_reported, "{log}");
     let started = log.lines().filter_map(|it| it.strip_prefix("job-due="));
