@@ -28,11 +28,11 @@ pub(crate) async fn the_row_comes_back(backend: &Backend) {
     node.shutdown().await.expect("shutdown failed");
 }
 
-/// Asserts that the row is kept for an hour from its recorded removal, and not from the start of
-/// this build's node. Needs virtual time, and a store whose clock starts at the recording's time.
+/// Asserts that the paused row is kept for 30 days from its recorded removal, and not from the start
+/// of this build's node. Needs virtual time, and a store whose clock starts at the recording's time.
 pub(crate) async fn the_recorded_period_continues(backend: &Backend) {
     let row = operator(backend, STUDIO).await.schedule(KEPT_ROW);
-    sleep(Duration::from_mins(50)).await;
+    sleep(Duration::from_mins(30 * 24 * 60 - 10)).await;
     let node = run_the_set(backend, &["acme"]).await;
     sleep(Duration::from_mins(1)).await;
     let report = row.report().await;
