@@ -6,15 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::__private::{NextChange, STORE_KEY};
+use coordinator_core::__private::STORE_KEY;
 use coordinator_core::{
     Acquisition, AssignmentError, AssignmentStore, BadRequest, BoxError, Checkpoint,
     CheckpointError, CheckpointKeyspaces, CheckpointStore, Claim, Epoch, Eviction, FencingToken,
     Group, Guarantees, Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key,
     Keyspace, Leave, Load, LockBackend, LockCapabilities, LockError, MAX_POSITION_BYTES, MemberId,
-    MembershipError, MembershipStore, MemoryId, PlannerFence, Position, Release, Renewal, Save,
-    ShardId, Snapshot, StoreChange, StoreId, StoreStatus, StoreTime, StoredCheckpoint,
-    StoredDocument, Swap, Swapped, Versions, async_trait, check_key, check_keyspace, check_member,
+    MembershipError, MembershipStore, MemoryId, NextChange, PlannerFence, Position, Release,
+    Renewal, Save, ShardId, Snapshot, StoreChange, StoreId, StoreStatus, StoreTime,
+    StoredCheckpoint, StoredDocument, Swap, Swapped, Versions, async_trait, check_key,
+    check_keyspace, check_member,
 };
 
 pub use self::requests::{
@@ -102,8 +103,8 @@ impl<R: LeaseRequests, S: StoreInfo> LockBackend for StoreAdapter<R, S> {
             .map_err(|error| error.into_lock_error("renew", &claim.key))
     }
 
-    fn __flush_renewals(&self) {
-        self.requests.__flush_renewals();
+    fn flush_renewals(&self) {
+        self.requests.flush_renewals();
     }
 
     async fn release(
@@ -342,8 +343,8 @@ impl<R: AssignmentRequests, S: StoreInfo> AssignmentStore for StoreAdapter<R, S>
         self.requests.max_document_bytes()
     }
 
-    fn __is_mirrored(&self) -> bool {
-        self.requests.__is_mirrored()
+    fn is_mirrored(&self) -> bool {
+        self.requests.is_mirrored()
     }
 }
 
@@ -417,8 +418,8 @@ impl<R: CheckpointRequests, S: StoreInfo> CheckpointStore for StoreAdapter<R, S>
         self.requests.list_version(group, keyspace)
     }
 
-    fn __next_change(&self) -> Option<NextChange> {
-        self.requests.__next_change()
+    fn next_change(&self) -> Option<NextChange> {
+        self.requests.next_change()
     }
 
     async fn replace(

@@ -202,9 +202,9 @@ pub trait AssignmentStore: Send + Sync + 'static {
     }
 
     /// Returns whether every process receives every swap, so that `changed` never misses one and
-    /// costs no requests. Only wrappers should use this, to forward it.
-    #[doc(hidden)]
-    fn __is_mirrored(&self) -> bool {
+    /// costs no requests. A node that has no bus then sends its requests to resign, hand over and
+    /// drain through this store. The default is `false`.
+    fn is_mirrored(&self) -> bool {
         false
     }
 

@@ -363,20 +363,23 @@ pub trait ClusterBus: Send + Sync + 'static {
         Capabilities::new()
     }
 
+    /// `async fn stored_topics(&self, prefix: &Topic) -> Result<Option<Vec<Topic>>, BusError>`
+    ///
     /// Lists the topics that start with `prefix` and have durable messages, even if this connection
-    /// isn't durable. Returns `None` if the bus can't tell. Only wrappers should use this, to
-    /// forward it.
-    #[doc(hidden)]
-    async fn __stored_topics(&self, prefix: &Topic) -> Result<Option<Vec<Topic>>, BusError> {
+    /// isn't durable. A move to another store uses this to name the topics that it leaves behind.
+    ///
+    /// The default implementation returns `None`, which means that the bus can't tell.
+    async fn stored_topics(&self, prefix: &Topic) -> Result<Option<Vec<Topic>>, BusError> {
         let _ = prefix;
         Ok(None)
     }
 
     /// Returns when the message at a single topic's `cursor` was stored, in Unix milliseconds on the
-    /// store's clock, if the bus can tell without a request. Only wrappers should use this, to
-    /// forward it.
-    #[doc(hidden)]
-    fn __stored_at(&self, cursor: &Cursor) -> Option<u64> {
+    /// store's clock, if the bus can tell without a request.
+    ///
+    /// Topic consumers use this to measure their lag. The default implementation returns `None`, so
+    /// the lag is counted from the message's delivery, which understates a backlog.
+    fn stored_at(&self, cursor: &Cursor) -> Option<u64> {
         let _ = cursor;
         None
     }

@@ -325,9 +325,9 @@ pub trait CheckpointStore: Send + Sync + 'static {
     }
 
     /// Returns `Some` if this is a simulated store whose checkpoints and clock can't change
-    /// unexpectedly until the future completes. Only wrappers should use this, to forward it.
-    #[doc(hidden)]
-    fn __next_change(&self) -> Option<NextChange> {
+    /// unexpectedly until the future completes. Schedules then skip needless polls in virtual time.
+    /// A real store must keep the default, which is `None`.
+    fn next_change(&self) -> Option<NextChange> {
         None
     }
 

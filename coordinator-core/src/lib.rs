@@ -127,7 +127,7 @@ pub use store_status::{
     LOSSLESS_QUARANTINE, QuarantineCause, QuarantineStatus, StoreChange, StoreStatus,
 };
 pub use strategy::{Candidate, PlacementInput, Rendezvous, Sticky, Strategy};
-pub use time::{Clock, Moment};
+pub use time::{Clock, Moment, NextChange};
 pub use topic::Topic;
 pub use ttl::{BadTtl, DEFAULT_TTL, MAX_TTL, MIN_TTL};
 pub use urls::without_passwords;
@@ -153,7 +153,6 @@ pub mod __private {
     pub use crate::machine::planner::directives::Directives;
     pub use crate::machine::planner::item_space::unowned_item_set;
     pub use crate::machine::planner::preview::Preview;
-    pub use crate::time::NextChange;
     #[cfg(feature = "serde")]
     pub use crate::time::serialize_seconds;
     pub use crate::url_mistakes::{

@@ -364,12 +364,10 @@ pub trait LockBackend: Send + Sync + 'static {
     /// The caller then renews immediately to check whether it still holds the lease. With
     /// [`LockCapabilities::pauses`], it also pauses its work until the renewal succeeds.
     ///
-    /// This method is cancel safe and may return spuriously. The default implementation never
-    /// returns, so a loss is detected at the next regular renewal.
-    async fn alarm(&self, claim: &Claim, token: FencingToken) -> Result<(), LockError> {
-        let _ = (claim, token);
-        pending().await
-    }
+    /// This method is cancel safe and may return spuriously. If your store only ends a lease when it
+    /// expires, return `std::future::pending().await`. A wrapper must forward this method, or its
+    /// holders keep working after the store has given their lease away.
+    async fn alarm(&self, claim: &Claim, token: FencingToken) -> Result<(), LockError>;
 
     /// `async fn store_status(&self) -> Result<StoreStatus, LockError>`
     ///
@@ -391,15 +389,13 @@ pub trait LockBackend: Send + Sync + 'static {
     }
 
     /// Hints that a release is waiting for a renewal, so the backend should stop delaying renewals
-    /// to batch them. Only wrappers should use this, to forward it.
+    /// to batch them. The default implementation does nothing.
     // See P20 and W6.
-    #[doc(hidden)]
-    fn __flush_renewals(&self) {}
+    fn flush_renewals(&self) {}
 
-    /// Returns the backend's optional features.
-    fn capabilities(&self) -> LockCapabilities {
-        LockCapabilities::new()
-    }
+    /// Returns the backend's optional features, or [`LockCapabilities::new`] if it has none. A wrapper
+    /// must forward this method, because [`LockCapabilities::pauses`] is a safety rule.
+    fn capabilities(&self) -> LockCapabilities;
 
     /// Identifies the store and its namespace. Backends with the same id share the same leases.
     fn store(&self) -> StoreId;

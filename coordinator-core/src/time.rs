@@ -80,9 +80,9 @@ pub trait Clock: Send + Sync + 'static {
     fn wall_millis(&self) -> u64;
 
     /// Returns `Some` if this is a simulated clock that follows tokio's paused clock exactly, until
-    /// the future completes. Only wrappers should use this, to forward it.
-    #[doc(hidden)]
-    fn __next_change(&self) -> Option<NextChange> {
+    /// the future completes. Nodes then skip needless checks of the clock in virtual time. A real clock
+    /// must keep the default, which is `None`.
+    fn next_change(&self) -> Option<NextChange> {
         None
     }
 }

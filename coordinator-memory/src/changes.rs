@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use coordinator_backend_kit::__private::is_time_virtual;
 use coordinator_backend_kit::Mutex;
-use coordinator_core::__private::NextChange;
+use coordinator_core::NextChange;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

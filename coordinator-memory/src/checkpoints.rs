@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use coordinator_backend_kit::{CheckpointRequests, StoreError};
-use coordinator_core::__private::NextChange;
 use coordinator_core::{
-    Checkpoint, CheckpointKeyspaces, FencingToken, Group, Keyspace, Load, Save, ShardId, StoreTime,
-    StoredCheckpoint,
+    Checkpoint, CheckpointKeyspaces, FencingToken, Group, Keyspace, Load, NextChange, Save,
+    ShardId, StoreTime, StoredCheckpoint,
 };
 
 use crate::connection::Connection;
@@ -142,7 +141,7 @@ impl CheckpointRequests for Connection {
         self.request(|state| Ok(Some(state.store_time()))).await
     }
 
-    fn __next_change(&self) -> Option<NextChange> {
+    fn next_change(&self) -> Option<NextChange> {
         let change = self.server.changes.next()?;
         let is_undisturbed = self.link.faults() == Faults::none() && !self.server.is_stopped();
         is_undisturbed.then_some(change)

@@ -96,7 +96,7 @@ impl ClusterBus for Connection {
         }))
     }
 
-    fn __stored_at(&self, cursor: &Cursor) -> Option<u64> {
+    fn stored_at(&self, cursor: &Cursor) -> Option<u64> {
         self.server.state.lock().stored_at(message_number(cursor)?)
     }
 

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::__private::NextChange;
-use coordinator_core::{Clock, Moment};
+use coordinator_core::{Clock, Moment, NextChange};
 use tokio::time::Instant;
 
 use crate::changes::Changes;
@@ -155,7 +154,7 @@ impl Clock for MemberClock {
         u64::try_from(millis).unwrap_or(u64::MAX)
     }
 
-    fn __next_change(&self) -> Option<NextChange> {
+    fn next_change(&self) -> Option<NextChange> {
         let change = self.changes.next()?;
         self.state.lock().has_default_rate().then_some(change)
     }

@@ -192,8 +192,7 @@ impl GroupState {
         };
         let store = self.store()?;
         let prefix = Topic::named(scoped(&self.context.group, "topic", ""));
-        let Some(topics) = store.call(|| bus.__stored_topics(&prefix), BusError::kind).await?
-        else {
+        let Some(topics) = store.call(|| bus.stored_topics(&prefix), BusError::kind).await? else {
             return Ok(if bus.capabilities().durable { None } else { Some(Vec::new()) });
         };
         let names = topics

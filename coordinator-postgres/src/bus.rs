@@ -299,7 +299,7 @@ impl ClusterBus for PostgresBus {
         Ok(self.shutdown.guard_feed(feed))
     }
 
-    fn __stored_at(&self, cursor: &Cursor) -> Option<u64> {
+    fn stored_at(&self, cursor: &Cursor) -> Option<u64> {
         log::stored_at(cursor)
     }
 

@@ -376,7 +376,7 @@ impl LeaseRequests for LeaseStore {
         renewal
     }
 
-    fn __flush_renewals(&self) {
+    fn flush_renewals(&self) {
         self.renewals.flush();
     }
 

@@ -154,7 +154,7 @@ impl ClusterBus for RedisBus {
         Ok(pubsub.shutdown.guard_feed(feed))
     }
 
-    async fn __stored_topics(&self, prefix: &Topic) -> Result<Option<Vec<Topic>>, BusError> {
+    async fn stored_topics(&self, prefix: &Topic) -> Result<Option<Vec<Topic>>, BusError> {
         let pattern = self.connections.names.log_pattern(prefix.name());
         let keys = scan_keys(&self.connections, &pattern)
             .await
@@ -162,7 +162,7 @@ impl ClusterBus for RedisBus {
         Ok(Some(keys.iter().filter_map(|key| Names::topic_of_log(key)).map(Topic::named).collect()))
     }
 
-    fn __stored_at(&self, cursor: &Cursor) -> Option<u64> {
+    fn stored_at(&self, cursor: &Cursor) -> Option<u64> {
         log::stored_at(cursor)
     }
 

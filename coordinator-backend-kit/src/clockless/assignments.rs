@@ -148,7 +148,7 @@ impl AssignmentRequests for Assignments {
         limit.saturating_sub(HEADER_BYTES).min(MAX_DOCUMENT_BYTES)
     }
 
-    fn __is_mirrored(&self) -> bool {
+    fn is_mirrored(&self) -> bool {
         true
     }
 }

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coordinator_core::__private::{NextChange, first_change};
+use coordinator_core::__private::first_change;
 use coordinator_core::{
     Acquisition, Checkpoint, CheckpointKeyspaces, Claim, Epoch, Eviction, FencingToken, Group,
     Guarantees, Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace,
-    Leave, Load, LockCapabilities, MAX_DOCUMENT_BYTES, MemberId, MemoryId, PlannerFence, Release,
-    Renewal, Save, ShardId, Snapshot, StoreChange, StoreId, StoreStatus, StoreTime,
-    StoredCheckpoint, StoredDocument, Swap, Swapped, Versions,
+    Leave, Load, LockCapabilities, MAX_DOCUMENT_BYTES, MemberId, MemoryId, NextChange,
+    PlannerFence, Release, Renewal, Save, ShardId, Snapshot, StoreChange, StoreId, StoreStatus,
+    StoreTime, StoredCheckpoint, StoredDocument, Swap, Swapped, Versions,
 };
 #[cfg(doc)]
 use coordinator_core::{AssignmentStore, CheckpointStore, LockBackend, MembershipStore};
@@ -48,9 +48,8 @@ pub trait LeaseRequests: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(Renewal, Option<MemoryId>), StoreError>> + Send {
         async move { Ok((self.renew(claim, token).await?, None)) }
     }
-    /// Only implemented by the Postgres backend. Not part of the public API.
-    #[doc(hidden)]
-    fn __flush_renewals(&self) {}
+    /// See [`LockBackend::flush_renewals`].
+    fn flush_renewals(&self) {}
     /// See [`LockBackend::release`].
     fn release(
         &self,
@@ -194,9 +193,8 @@ pub trait AssignmentRequests: Send + Sync + 'static {
     fn max_document_bytes(&self) -> usize {
         MAX_DOCUMENT_BYTES
     }
-    /// Only implemented for stores without a clock. Not part of the public API.
-    #[doc(hidden)]
-    fn __is_mirrored(&self) -> bool {
+    /// See [`AssignmentStore::is_mirrored`].
+    fn is_mirrored(&self) -> bool {
         false
     }
 }
@@ -248,9 +246,8 @@ pub trait CheckpointRequests: Send + Sync + 'static {
     fn list_version(&self, _group: &Group, _keyspace: &Keyspace) -> Option<u64> {
         None
     }
-    /// Only implemented by the memory backend. Not part of the public API.
-    #[doc(hidden)]
-    fn __next_change(&self) -> Option<NextChange> {
+    /// See [`CheckpointStore::next_change`].
+    fn next_change(&self) -> Option<NextChange> {
         None
     }
     /// See [`CheckpointStore::replace`]. Returns `None` (the default) if unsupported.

@@ -7,8 +7,8 @@ use std::{fmt, io};
 
 use coordinator_conformance::{Fixture, Skip};
 use coordinator_core::{
-    Acquisition, Claim, FencingToken, Holder, Key, LockBackend, LockError, MemberId, Release,
-    Renewal, StoreId, async_trait,
+    Acquisition, Claim, FencingToken, Holder, Key, LockBackend, LockCapabilities, LockError,
+    MemberId, Release, Renewal, StoreId, async_trait,
 };
 use coordinator_memory::MemoryStore;
 
@@ -58,6 +58,14 @@ impl LockBackend for AcmeLocks {
 
     async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
         self.0.holder(key).await
+    }
+
+    async fn alarm(&self, _: &Claim, _: FencingToken) -> Result<(), LockError> {
+        std::future::pending().await
+    }
+
+    fn capabilities(&self) -> LockCapabilities {
+        LockCapabilities::new()
     }
 
     fn store(&self) -> StoreId {

@@ -8,9 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::__private::NextChange;
 use coordinator_core::{
-    CheckpointError, CheckpointStore, Clock, DEFAULT_TTL, ErrorKind, StoreTime,
+    CheckpointError, CheckpointStore, Clock, DEFAULT_TTL, ErrorKind, NextChange, StoreTime,
 };
 use jiff::Timestamp;
 use tokio::sync::Notify;
@@ -204,7 +203,7 @@ impl Poller {
         loop {
             let poll = self.polls_started.fetch_add(1, Ordering::SeqCst) + 1;
             let is_read_wanted = self.is_read_wanted.swap(false, Ordering::SeqCst);
-            let change = store.__next_change();
+            let change = store.next_change();
             if is_read_wanted {
                 previous = None;
             }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use coordinator_backend_kit::__private::BlockedRows;
 use coordinator_core::{
-    Acquisition, Claim, FencingToken, Holder, Key, LockBackend, LockError, MemberId, Release,
-    Renewal, StoreId, async_trait,
+    Acquisition, Claim, FencingToken, Holder, Key, LockBackend, LockCapabilities, LockError,
+    MemberId, Release, Renewal, StoreId, async_trait,
 };
 use coordinator_memory::MemoryStore;
 use coordinator_node::{Node, WorkResult};
@@ -67,6 +67,14 @@ impl LockBackend for Minimal {
             return Err(LockError::unavailable("read", key, "reconnecting"));
         }
         self.0.holder(key).await
+    }
+
+    async fn alarm(&self, _: &Claim, _: FencingToken) -> Result<(), LockError> {
+        std::future::pending().await
+    }
+
+    fn capabilities(&self) -> LockCapabilities {
+        LockCapabilities::new()
     }
 
     fn store(&self) -> StoreId {

@@ -3,9 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use coordinator_core::__private::NextChange;
 use coordinator_core::{
-    Backend, CheckpointStore, Claim, ClaimId, Feed, FeedEvent, LockBackend, LockError,
+    Backend, CheckpointStore, Claim, ClaimId, Feed, FeedEvent, LockBackend, LockError, NextChange,
     QuarantineCause, QuarantineStatus, StoreStatus, async_trait,
 };
 use coordinator_intercept::{Action, Call, Interceptor, intercept_with};

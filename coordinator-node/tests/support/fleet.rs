@@ -6,8 +6,8 @@ use std::time::Duration;
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::{
     Acquisition, AssignmentStore, Claim, Document, Holder, Incarnation, Instance, KeyspaceReport,
-    Layout, LockBackend, LockError, MemberIndex, MemberLife, MembershipStore, Release, Renewal,
-    Slot, StoreId, Swap, Swapped, async_trait,
+    Layout, LockBackend, LockCapabilities, LockError, MemberIndex, MemberLife, MembershipStore,
+    Release, Renewal, Slot, StoreId, Swap, Swapped, async_trait,
 };
 use coordinator_node::{
     Backend, Epoch, FencingToken, Group, Key, Keyspace, LeaseView, MemberId, Node, Routing,
@@ -50,6 +50,14 @@ impl LockBackend for NeverGrants {
 
     async fn holder(&self, _: &Key) -> Result<Option<Holder>, LockError> {
         Ok(None)
+    }
+
+    async fn alarm(&self, _: &Claim, _: FencingToken) -> Result<(), LockError> {
+        std::future::pending().await
+    }
+
+    fn capabilities(&self) -> LockCapabilities {
+        LockCapabilities::new()
     }
 
     fn store(&self) -> StoreId {

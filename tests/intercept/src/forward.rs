@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::__private::{NextChange, STORE_KEY};
+use coordinator_core::__private::STORE_KEY;
 use coordinator_core::{
     Acquisition, AssignmentError, AssignmentStore, BusError, Capabilities, Checkpoint,
     CheckpointError, CheckpointKeyspaces, CheckpointStore, Claim, ClusterBus, Cursor, Epoch,
     Eviction, Feed, FeedEvent, FencingToken, Frame, Group, Guarantees, Heartbeat, HeartbeatOutcome,
     Holder, Incarnation, Join, Joined, Key, Keyspace, Leave, Load, LockBackend, LockCapabilities,
-    LockError, MemberId, MembershipError, MembershipStore, MemoryId, PlannerFence, Release,
-    Renewal, Save, ShardId, Snapshot, Start, StoreChange, StoreId, StoreStatus, StoreTime,
+    LockError, MemberId, MembershipError, MembershipStore, MemoryId, NextChange, PlannerFence,
+    Release, Renewal, Save, ShardId, Snapshot, Start, StoreChange, StoreId, StoreStatus, StoreTime,
     StoredCheckpoint, StoredDocument, Swap, Swapped, Topic, Versions, async_trait,
 };
 
@@ -171,7 +171,7 @@ forward! {
                 = Call::ChangeStore, STORE_KEY.into();
         }
         properties {
-            __flush_renewals as flush_renewals() -> ();
+            flush_renewals as flush_renewals() -> ();
             capabilities as lock_capabilities() -> LockCapabilities;
             store as lock_store() -> StoreId;
             guarantees as lock_guarantees() -> Guarantees;
@@ -220,7 +220,7 @@ forward! {
         }
         properties {
             max_document_bytes as max_document_bytes() -> usize;
-            __is_mirrored as is_mirrored() -> bool;
+            is_mirrored as is_mirrored() -> bool;
             store as assignment_store() -> StoreId;
             guarantees as assignment_guarantees() -> Guarantees;
         }
@@ -254,7 +254,7 @@ forward! {
         }
         properties {
             list_version as list_version(group: &Group, keyspace: &Keyspace) -> Option<u64>;
-            __next_change as next_change() -> Option<NextChange>;
+            next_change as next_change() -> Option<NextChange>;
             store as checkpoint_store() -> StoreId;
             guarantees as checkpoint_guarantees() -> Guarantees;
         }
@@ -266,12 +266,12 @@ forward! {
                 = Call::Publish(batch), topic_or_any(batch.first().map(|frame| &frame.topic));
             subscribe as subscribe(topics: &[Topic], start: Start) -> Box<dyn Feed>
                 = Call::Subscribe(topics), topic_or_any(topics.first()), then wrap_feed;
-            __stored_topics as stored_topics(prefix: &Topic) -> Option<Vec<Topic>>
+            stored_topics as stored_topics(prefix: &Topic) -> Option<Vec<Topic>>
                 = Call::StoredTopics, prefix.clone();
         }
         properties {
             capabilities as bus_capabilities() -> Capabilities;
-            __stored_at as stored_at(cursor: &Cursor) -> Option<u64>;
+            stored_at as stored_at(cursor: &Cursor) -> Option<u64>;
         }
     }
 }

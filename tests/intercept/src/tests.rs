@@ -40,7 +40,7 @@ async fn optional_and_hidden_methods_reach_the_store() {
     assert_eq!(locks.vacate(&["k".into()]).await.unwrap(), [true]);
     assert!(locks.capabilities().fair);
     assert!(checkpoints.store_time(&"g".into()).await.unwrap().is_some());
-    assert!(checkpoints.__next_change().is_some());
+    assert!(checkpoints.next_change().is_some());
     assert_eq!(*seen.lock().unwrap(), [true, false]);
 }
 

@@ -10,9 +10,9 @@ use coordinator_conformance::{
 };
 use coordinator_core::{
     Acquisition, Backend, Claim, Eviction, FencingToken, Group, Heartbeat, HeartbeatOutcome,
-    Holder, Incarnation, Instance, Join, Joined, Key, Leave, LockBackend, LockError, Member,
-    MemberId, MemberState, MembershipError, MembershipStore, MemoryId, Release, Renewal, Snapshot,
-    StoreId, async_trait,
+    Holder, Incarnation, Instance, Join, Joined, Key, Leave, LockBackend, LockCapabilities,
+    LockError, Member, MemberId, MemberState, MembershipError, MembershipStore, MemoryId, Release,
+    Renewal, Snapshot, StoreId, async_trait,
 };
 
 use crate::sabotage::harness::{assert_violates, run};
@@ -175,6 +175,14 @@ impl LockBackend for Files {
     async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
         let (token, held) = self.read(key.as_str());
         Ok(held.then(|| holder(token)))
+    }
+
+    async fn alarm(&self, _: &Claim, _: FencingToken) -> Result<(), LockError> {
+        std::future::pending().await
+    }
+
+    fn capabilities(&self) -> LockCapabilities {
+        LockCapabilities::new()
     }
 
     fn store(&self) -> StoreId {

@@ -42,7 +42,7 @@ pub(crate) struct Contents {
 impl Mailbox {
     /// Returns `None` if members would have to poll the store.
     pub(crate) fn of(context: &Arc<Context>) -> Option<Self> {
-        let store = context.backend.assignments.clone().filter(|store| store.__is_mirrored())?;
+        let store = context.backend.assignments.clone().filter(|store| store.is_mirrored())?;
         Some(Self {
             context: context.clone(),
             store,

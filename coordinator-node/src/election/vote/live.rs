@@ -151,8 +151,8 @@ impl LockBackend for LiveLocks {
         }
     }
 
-    fn __flush_renewals(&self) {
-        self.store.__flush_renewals();
+    fn flush_renewals(&self) {
+        self.store.flush_renewals();
     }
 
     /// Releases the lease in the store first, so that the lease is free by the time the next member

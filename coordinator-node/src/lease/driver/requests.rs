@@ -89,7 +89,7 @@ impl Driver {
             let is_renewing = renewing.try_write().is_err();
             if is_renewing {
                 // The renewal may still be waiting for its batch (P20).
-                locks.__flush_renewals();
+                locks.flush_renewals();
             }
             let _no_renewal = renewing.write().await;
             // After either `Released` or `NotHeld`, this claim no longer holds the lease.

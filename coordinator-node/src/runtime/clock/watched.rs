@@ -114,7 +114,7 @@ impl WatchedClock {
                 unskipped_checks_left -= 1;
                 None
             } else {
-                self.clock.__next_change()
+                self.clock.next_change()
             };
             let late = tokio::select! {
                 biased;

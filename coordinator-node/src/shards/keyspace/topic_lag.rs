@@ -122,7 +122,7 @@ impl TopicLag {
     /// Returns the time since a message was stored. Both ends are on the store's clock, so it
     /// doesn't matter how this machine's or the publisher's is set.
     fn age(&self, cursor: &Cursor, reading: Reading, now: Moment) -> Option<Duration> {
-        let stored_at = self.context.backend.bus.as_ref()?.__stored_at(cursor)?;
+        let stored_at = self.context.backend.bus.as_ref()?.stored_at(cursor)?;
         let store_now = Duration::from_millis(reading.time?.unix_millis) + now.since(reading.at);
         Some(store_now.saturating_sub(Duration::from_millis(stored_at)))
     }

@@ -249,6 +249,10 @@ impl LockBackend for Saboteur {
         self.inner.changed(&self.distort_key(key)).await
     }
 
+    async fn alarm(&self, _: &Claim, _: FencingToken) -> Result<(), LockError> {
+        std::future::pending().await
+    }
+
     fn capabilities(&self) -> LockCapabilities {
         self.inner.capabilities()
     }
