@@ -60,7 +60,7 @@ async fn ship(bus: &Bus, pool: &PgPool, last_order: i64) -> anyhow::Result<()> {
         let order = message.payload.0.order;
         let mut tx = pool.begin().await?;
         sqlx::query("insert into shipments (id) values ($1)").bind(order).execute(&mut *tx).await?;
-        // A message from a publisher without `spill=always` has no cursor.
+        // A message from a publisher without `durable=true` has no cursor.
         if let Some(cursor) = message.cursor {
             sqlx::query(SAVE_CURSOR).bind(cursor.as_str()).execute(&mut *tx).await?;
         }

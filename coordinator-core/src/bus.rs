@@ -96,9 +96,7 @@ pub struct NotDurable {
 impl Start {
     /// Returns an error unless this is [`Start::Now`]. Non-durable buses call this in `subscribe`.
     pub fn must_be_now(&self) -> Result<(), BusError> {
-        self.__must_be_now_or(
-            "add `spill=always` to the Postgres URL or `durable=true` to the Redis URL",
-        )
+        self.__must_be_now_or("add `durable=true` to the Postgres or Redis URL")
     }
 
     /// Like [`Start::must_be_now`], with other advice in the error. Not part of the public API.

@@ -21,8 +21,8 @@ use crate::process::PauseSwitch;
 use crate::server::Server;
 
 /// The bindings replace the last clause, which only applies to Rust.
-const MAKE_DURABLE: &str = "make the memory store durable: add `durable=true` (`spill=always` for \
-                            Postgres) to the node's URL, or use `MemoryStore::connect_durable`";
+const MAKE_DURABLE: &str = "make the memory store durable: add `durable=true` to the node's URL, \
+                            or use `MemoryStore::connect_durable`";
 
 /// How many events a durable feed fetches in one simulated request.
 const EVENTS_PER_READ: usize = 256;

@@ -76,7 +76,7 @@ impl MemoryStore {
         self.connect_as(&name.into(), false)
     }
 
-    /// Like [`connect`](Self::connect), but with a durable bus, as with `spill=always` on Postgres.
+    /// Like [`connect`](Self::connect), but with a durable bus, as with `durable=true` on Postgres.
     ///
     /// The member's messages are stored for the [`retention`](MemoryStoreBuilder::retention) period,
     /// and it can subscribe from a cursor or from the oldest message. It still exchanges messages

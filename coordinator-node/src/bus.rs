@@ -81,7 +81,7 @@ impl fmt::Debug for Bus {
 /// The error returned when the backend doesn't provide a bus.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error(
-    "this node's backend does not provide `bus`; behind a Postgres pooler, add `spill=always` to \
+    "this node's backend does not provide `bus`; behind a Postgres pooler, add `durable=true` to \
      every process's URL"
 )]
 pub(crate) struct Missing;

@@ -240,7 +240,7 @@ async fn a_durable_subscriber_warns_once_about_each_best_effort_publisher() {
         for subscription in &mut subscriptions {
             assert!(received(subscription).await.contains(&name.to_owned()));
         }
-        assert_eq!(logs.count(&["isn't durable", "spill=always", name]), 1);
+        assert_eq!(logs.count(&["isn't durable", "durable=true", name]), 1);
     }
     assert_eq!(logs.count(&["isn't durable"]), 2);
 }

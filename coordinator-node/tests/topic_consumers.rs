@@ -100,7 +100,7 @@ async fn a_message_without_a_cursor_is_delivered_and_keeps_the_position() {
     assert_eq!(next(&mut consumer).await.unwrap(), "x");
     assert_eq!(next(&mut consumer).await.unwrap(), "y");
     assert_eq!(next(&mut consumer).await, None);
-    assert_eq!(logs.count(&["no cursor", "spill=always", "script"]), 1);
+    assert_eq!(logs.count(&["no cursor", "durable=true", "script"]), 1);
 
     drop(consumer);
     drop((shard, shards));
@@ -244,7 +244,7 @@ async fn an_unsuitable_keyspace_bus_or_topic_is_refused() {
     let (_shards, shard) = own(&a, 1).await;
     let error = shard.consume(&ORDERS).await.unwrap_err();
     assert!(matches!(error, ConsumeError::NotDurable { .. }));
-    assert!(error.to_string().contains("`spill=always`"), "{error}");
+    assert!(error.to_string().contains("`durable=true`"), "{error}");
 
     let a = durable(&MemoryStore::new(), "a").await;
     let (_shards, shard) = own(&a, 1).await;

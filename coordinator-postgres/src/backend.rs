@@ -28,7 +28,7 @@ use crate::members::Members;
 /// use coordinator_node::postgres::PostgresBackend;
 ///
 /// # async fn start() -> anyhow::Result<()> {
-/// let backend = PostgresBackend::connect("postgres://user@localhost/database?spill=always").await?;
+/// let backend = PostgresBackend::connect("postgres://user@localhost/database?durable=true").await?;
 /// let outbox = backend.outbox("billing", "worker-1");
 /// let node = Node::builder("billing").member("worker-1").backend(backend).start().await?;
 /// # Ok(())

@@ -234,6 +234,7 @@ impl PostgresConfig {
     /// |---|---|
     /// | `schema` | the schema name |
     /// | `takeover` | `evidence`, `wait-out` |
+    /// | `durable` | `true`, which means `spill=always`, or `false` |
     /// | `spill` | `overflow`, `always`, `never` |
     /// | `cursors` | `watermark`, `counter` |
     /// | `migrate`, `fast_death`, `direct`, `trust_empty_store`, `quarantine_new_schema`, `evict_writers`, `cleanup` | `true`, `false` |

@@ -46,7 +46,8 @@ for (const { name, label, source, prints, exits, setup } of versions(programs)) 
   const needs = (needsDatabase && POSTGRES) || (needsRedis && REDIS) || {}
   test(`${name} prints "${prints}" (${label})`, needs, async t => {
     if (needsDatabase) await useDatabase(t, setup)
-    if (source.includes('spill=always')) t.url += `${t.url.includes('?') ? '&' : '?'}spill=always`
+    const durable = source.match(/durable=true|spill=always/)?.[0]
+    if (durable) t.url += `${t.url.includes('?') ? '&' : '?'}${durable}`
     if (needsRedis) await useRedis(t)
     // Inside the project, the program can import its dependencies.
     const directory = t.directory(ROOT)

@@ -141,7 +141,7 @@ test('a lost lease ends the loop without saving', async t => {
 })
 
 test('a bus that is not durable is invalid', async t => {
-  const invalid = { code: 'COORDINATOR_INVALID', message: /`spill=always`/ }
+  const invalid = { code: 'COORDINATOR_INVALID', message: /`durable=true`/ }
   await assert.rejects(onShard(await t.connect(), first), invalid)
 })
 

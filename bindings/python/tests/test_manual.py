@@ -60,7 +60,8 @@ def database_url(postgres: psycopg.Connection, unique: str, example: Program) ->
     with psycopg.connect(url) as connection:
         connection.execute(f"{TABLES}; {example.setup}")
     separator = "&" if "?" in url else "?"
-    yield f"{url}{separator}spill=always" if "spill=always" in example.source else url
+    durable = [it for it in ("durable=true", "spill=always") if it in example.source]
+    yield f"{url}{separator}{durable[0]}" if durable else url
     postgres.execute(f"drop database {unique} with (force)")
 
 

@@ -419,7 +419,7 @@ def test_an_open_iterator_does_not_delay_a_handoff(url):
 @pytest.mark.parametrize(
     ("is_durable", "count", "checkpoint", "advice"),
     [
-        (False, 1, None, "`spill=always`"),
+        (False, 1, None, "`durable=true`"),
         (True, 2, None, "a count of 1"),
         (True, 1, 42, "checkpoint reset"),
     ],

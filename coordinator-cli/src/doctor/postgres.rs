@@ -121,7 +121,7 @@ fn pooler(report: &mut Report, path: NetworkPath, server: &Server) {
     report
         .warning("pooler", "the URL points to a connection pooler, such as PgBouncer")
         .means(
-            "The bus is unavailable unless every process sets `spill=always`, and waiters \
+            "The bus is unavailable unless every process sets `durable=true`, and waiters \
              take up to a second to notice a released lease. If your application exhausts a \
              pool that it shares with Coordinator, every lease expires.",
         )

@@ -96,8 +96,7 @@ impl Tail {
     async fn run(self, operator: &Operator) -> Result<()> {
         ensure!(
             !self.oldest || fleet::bus(operator)?.capabilities().durable,
-            "--oldest requires a durable bus; add `spill=always` to a Postgres URL or \
-             `durable=true` to a Redis URL"
+            "--oldest requires a durable bus; add `durable=true` to a Postgres or Redis URL"
         );
         let start = if self.oldest { Start::Oldest } else { Start::Now };
         let topic = Topic::named(&self.topic);

@@ -238,7 +238,7 @@ pub(super) fn part<T: ?Sized>(part: Option<&Arc<T>>) -> Result<&Arc<T>> {
 pub(super) fn bus(operator: &Operator) -> Result<&Arc<dyn ClusterBus>> {
     operator.backend().bus.as_ref().context(
         "this command needs a message bus, which is unavailable on Kubernetes and through a \
-         Postgres pooler (unless the URL sets `spill=always`)",
+         Postgres pooler (unless the URL sets `durable=true`)",
     )
 }
 

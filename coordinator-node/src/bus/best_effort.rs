@@ -24,7 +24,7 @@ impl BestEffortPublishers {
                 %publisher,
                 %topic,
                 "a publisher isn't durable, so its messages have no cursor and can't be replayed; \
-                 add `spill=always` to its Postgres URL, or `durable=true` to its Redis URL"
+                 add `durable=true` to its URL"
             );
         }
     }

@@ -34,7 +34,7 @@ pub(super) async fn ensure_caught_up(store: &Store<'_>, file: &ExportFile) -> Re
         let Some(bus) = store.bus else {
             let risk = format!(
                 "cannot check whether `{keyspace}` has unread messages, because {} has no bus; \
-                 behind a Postgres pooler, add `spill=always` to its URL",
+                 behind a Postgres pooler, add `durable=true` to its URL",
                 store.name
             );
             return Err(StateError::NeedsForce { risk });

@@ -396,7 +396,7 @@ fn why_not_durable(topic: &Topic) -> &'static str {
     if topic.is_channel() {
         "a channel's messages aren't stored; use a topic instead"
     } else {
-        "the bus isn't durable; add `spill=always` to this process's Postgres URL, or \
-         `durable=true` to a Redis or `memory:` URL (the other stores have no durable messages)"
+        "the bus isn't durable; add `durable=true` to this process's URL (MySQL, SQLite and \
+         Kubernetes have no durable messages), or use a custom bus that can replay messages"
     }
 }

@@ -158,4 +158,4 @@ impl fmt::Debug for Outbox {
 }
 
 const NOT_DURABLE: &str =
-    "the outbox requires durable messages; set `Spill::Always` (`spill=always` in the URL)";
+    "the outbox requires durable messages; set `Spill::Always` (`durable=true` in the URL)";

@@ -51,13 +51,7 @@ impl PostgresConfig {
             self.takeover = parameter
                 .one_of(&[("evidence", Takeover::Evidence), ("wait-out", Takeover::WaitOut)])?;
         }
-        for parameter in query.take_all(&["spill"])? {
-            self.spill = parameter.one_of(&[
-                ("overflow", Spill::Overflow),
-                ("always", Spill::Always),
-                ("never", Spill::Never),
-            ])?;
-        }
+        self.spill = take_spill(query, self.spill)?;
         for parameter in query.take_all(&["cursors"])? {
             self.cursors = parameter
                 .one_of(&[("watermark", Cursors::Watermark), ("counter", Cursors::Counter)])?;
@@ -78,6 +72,29 @@ impl PostgresConfig {
         query.set("quarantine_new_schema", &mut self.quarantine_new_schema)?;
         query.set("fast_death", &mut self.fast_death)?;
         query.set("evict_writers", &mut self.evict_writers)
+    }
+}
+
+/// Applies `spill`, and `durable`, which every store with durable messages accepts.
+fn take_spill(query: &mut Query, current: Spill) -> UrlResult<Spill> {
+    let mut spill = None;
+    for parameter in query.take_all(&["spill"])? {
+        spill = Some(parameter.one_of(&[
+            ("overflow", Spill::Overflow),
+            ("always", Spill::Always),
+            ("never", Spill::Never),
+        ])?);
+    }
+    match (query.take::<bool>("durable")?, spill) {
+        (Some(durable), Some(spill)) if durable != (spill == Spill::Always) => Err(UrlError::Other(
+            "`durable` and `spill` conflict, because `durable=true` means `spill=always`; remove \
+             one of them"
+                .to_owned(),
+        )),
+        (_, Some(spill)) => Ok(spill),
+        (Some(true), None) => Ok(Spill::Always),
+        (Some(false), None) if current == Spill::Always => Ok(Spill::default()),
+        (_, None) => Ok(current),
     }
 }
 
@@ -130,6 +147,31 @@ mod tests {
         for bad in ["72", "0h", ""] {
             let error = PostgresConfig::from_url(&format!("postgres://h/db?retention={bad}"));
             assert!(error.is_err_and(|error| error.to_string().contains("`72h`")));
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn durable_means_that_every_message_is_spilled() -> Result<(), ConnectError> {
+        for (url, spill) in [
+            ("postgres://h/db?durable=true", Spill::Always),
+            ("host=h durable=true", Spill::Always),
+            ("postgres://h/db?durable=true&spill=always", Spill::Always),
+            ("postgres://h/db?durable=false", Spill::Overflow),
+            ("postgres://h/db?durable=false&spill=never", Spill::Never),
+        ] {
+            let config = PostgresConfig::from_url(url)?;
+            assert_eq!(config.spill, spill, "{url}");
+            assert!(!config.url.contains("durable"), "{url}");
+        }
+        for (query, problem) in [
+            ("durable=true&spill=never", "conflict"),
+            ("spill=overflow&durable=true", "conflict"),
+            ("durable=false&spill=always", "conflict"),
+            ("durable=maybe", "invalid durable `maybe`"),
+        ] {
+            let error = PostgresConfig::from_url(&format!("postgres://h/db?{query}"));
+            assert!(error.is_err_and(|error| error.to_string().contains(problem)), "{query}");
         }
         Ok(())
     }

@@ -276,7 +276,7 @@ impl SessionFactory {
     fn log_pooler_limits(&self, noticed: &str) {
         let bus = match self.config.spill {
             Spill::Always => "subscribers only receive stored messages",
-            Spill::Overflow | Spill::Never => "the bus is unavailable without `spill=always`",
+            Spill::Overflow | Spill::Never => "the bus is unavailable without `durable=true`",
         };
         let limits = format!(
             "connected to Postgres through a pooler: {bus}, a change can take a second to be \

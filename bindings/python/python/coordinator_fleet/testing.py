@@ -24,7 +24,7 @@ class Sandbox:
     at the end of the block. Services that were already running stop until then. On this store,
     `fence` accepts any connection and only checks the lease.
 
-    A node's messages are durable if its own URL has `spill=always` or `durable=true`.
+    A node's messages are durable if its own URL has `durable=true`.
 
     Attributes:
         url: The store's URL.

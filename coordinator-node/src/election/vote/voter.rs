@@ -82,7 +82,7 @@ impl Voter {
     ) -> Result<Self, BoxError> {
         let bus = context.backend.bus.clone().ok_or(
             "vote-based elections require a backend that provides `bus`; behind a Postgres \
-             pooler, add `spill=always` to every process's URL",
+             pooler, add `durable=true` to every process's URL",
         )?;
         check_payload_limit(context, config, &*bus)?;
         warn_if_two_voters(config);

@@ -59,7 +59,7 @@ fn check(
     let url = Path::new(server.split('?').next().unwrap_or_default()).with_file_name(&name);
     execute(&server, &format!("create database {name}"))?;
     let url = url.to_string_lossy();
-    let query = if source.contains("spill=always") { "?spill=always" } else { "" };
+    let query = if source.contains("durable=true") { "?durable=true" } else { "" };
     let result = execute(&url, &format!("{TABLES}; {setup}"))
         .and_then(|()| run(command.env("DATABASE_URL", format!("{url}{query}")), source, mark));
     execute(&server, &format!("drop database {name} with (force)"))?;

@@ -134,7 +134,7 @@ async fn l6_a_transaction_pooler_disables_the_bus_with_a_warning() -> Tested {
         assert!(warning.contains("connect directly"), "{warning}");
         let topic = Topic::<Bytes>::named("t".to_owned());
         let error = node.bus().publish(&topic, &Bytes::new()).await.unwrap_err();
-        assert!(chain(&error).contains("`spill=always`"), "{}", chain(&error));
+        assert!(chain(&error).contains("`durable=true`"), "{}", chain(&error));
         node.shutdown().await?;
     }
     Ok(())
