@@ -99,6 +99,7 @@ mod silence;
 mod store_adapter;
 mod store_error;
 mod subscribers;
+mod test_leases;
 #[cfg(feature = "tls")]
 mod tls;
 mod tls_settings;
@@ -171,6 +172,9 @@ pub mod __private {
     pub use crate::runtime_shutdown::RuntimeShutdown;
     pub use crate::security::{record_protection, weakest_protection};
     pub use crate::silence::{GRACE, PATIENCE, PROBE_INTERVAL, Patience, Redial};
+    pub use crate::test_leases::{
+        MEMORY_CANNOT_FENCE, is_memory_store, is_test_binary, skips_fence,
+    };
     #[cfg(feature = "tls")]
     pub use crate::tls::{crypto_provider, trust_extra_roots, warn_that_sqlx_lacks_tls};
     pub use crate::tls_settings::{CommonName, TlsData, TlsMode, TlsSettings};

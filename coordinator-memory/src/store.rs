@@ -258,6 +258,8 @@ impl MemoryStore {
 
 impl MemoryStoreBuilder {
     /// Sets the name of the store. Different stores need different names. Default: `memory`.
+    ///
+    /// To call `fence` with this store's leases in a test, start the name with `memory-`.
     pub fn name(mut self, name: impl Into<StoreId>) -> Self {
         self.settings.name = name.into();
         self

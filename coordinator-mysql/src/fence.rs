@@ -8,6 +8,7 @@ mod steps;
 use std::fmt;
 use std::str::FromStr;
 
+use coordinator_backend_kit::__private::skips_fence;
 use coordinator_core::{BoxError, LeaseGuard, Position, ShardGuard};
 use sqlx::{MySqlConnection, MySqlTransaction};
 
@@ -53,6 +54,10 @@ pub trait Fence: LeaseGuard {
     /// connection is used again or returns to its pool. On a connection that you keep, use
     /// [`Self::fenced_transaction`] instead.
     ///
+    /// In a test, this accepts a lease from the in-memory store. It then only checks the lease, so it
+    /// doesn't test a takeover between this call and the commit. A test is a test binary that Cargo
+    /// started, or any code under tokio's paused clock. Elsewhere, such a lease is an error.
+    ///
     /// # Cancel safety
     /// If you drop the future, roll back the transaction, which may not have been fenced.
     fn fence(
@@ -61,6 +66,9 @@ pub trait Fence: LeaseGuard {
     ) -> impl Future<Output = Result<(), FenceError>> + Send {
         let connection: &mut MySqlConnection = tx;
         async move {
+            if self.lease().is_ok_and(skips_fence) {
+                return Ok(());
+            }
             let _watch = self.__watch_fence();
             fence(Connection::Sqlx(connection), self.lease(), None).await.map(drop)
         }

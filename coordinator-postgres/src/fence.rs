@@ -7,6 +7,7 @@ use std::fmt;
 use std::future::Future;
 use std::str::FromStr;
 
+use coordinator_backend_kit::__private::skips_fence;
 use coordinator_core::{BoxError, LeaseGuard, ShardGuard};
 
 pub use self::error::FenceError;
@@ -44,6 +45,10 @@ pub trait Fence: LeaseGuard {
     /// connection is used again or returns to its pool. On a connection that you keep, use
     /// `fenced_transaction` instead.
     ///
+    /// In a test, this accepts a lease from the in-memory store. It then only checks the lease, so it
+    /// doesn't test a takeover between this call and the commit. A test is a test binary that Cargo
+    /// started, or any code under tokio's paused clock. Elsewhere, such a lease is an error.
+    ///
     /// # Errors
     /// Roll back the transaction after any [`FenceError`].
     ///
@@ -54,7 +59,11 @@ pub trait Fence: LeaseGuard {
         let watch = self.__watch_fence();
         async move {
             let _watch = watch;
-            call(tx, FenceStatement::fence(&lease?)?).await.map(drop)
+            let lease = lease?;
+            if skips_fence(&lease) {
+                return Ok(());
+            }
+            call(tx, FenceStatement::fence(&lease)?).await.map(drop)
         }
     }
 

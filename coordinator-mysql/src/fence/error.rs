@@ -1,5 +1,6 @@
 //! The ways in which fencing a transaction can fail.
 
+use coordinator_backend_kit::__private::{MEMORY_CANNOT_FENCE, is_memory_store};
 use coordinator_core::{BoxError, FencingToken, Key, Lost, StoreId};
 
 /// The error returned when a transaction can't be fenced. You should roll back the transaction.
@@ -13,9 +14,7 @@ pub enum FenceError {
     #[error(transparent)]
     Lost(#[from] Lost),
     /// The lease was granted by a different store.
-    #[error(
-        "the lease belongs to store `{lease}`; run the transaction on the server that granted it"
-    )]
+    #[error("the lease belongs to store `{lease}`; {}", other_store_advice(lease))]
     OtherStore {
         /// The store that granted the lease.
         lease: StoreId,
@@ -73,4 +72,12 @@ pub enum FenceError {
         /// The parse error.
         source: BoxError,
     },
+}
+
+fn other_store_advice(store: &StoreId) -> &'static str {
+    if is_memory_store(store) {
+        MEMORY_CANNOT_FENCE
+    } else {
+        "run the transaction on the server that granted it"
+    }
 }

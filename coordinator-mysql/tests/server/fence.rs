@@ -128,6 +128,20 @@ async fn an_open_transaction_blocks_only_the_takeover() {
     }
 }
 
+/// F5.
+#[tokio::test]
+async fn a_test_can_fence_with_a_memory_lease_but_not_save() {
+    let Some(sandbox) = Sandbox::shared() else {
+        return;
+    };
+    let guard = Guard::new("g/shard/k/s/3", FencingToken::new(1), "memory".into());
+    guard.try_fence(&sandbox).await.unwrap();
+
+    let mut tx = sandbox.pool.begin().await.unwrap();
+    let error = guard.save_in(&mut tx, 1).await.unwrap_err();
+    assert!(error.to_string().contains("in-memory store can't protect"), "{error}");
+}
+
 #[tokio::test]
 async fn unknown_leases_and_other_stores_are_rejected() {
     let Some(sandbox) = Sandbox::shared() else {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::{self, ThreadId};
 
-use coordinator_backend_kit::__private::is_time_virtual;
+use coordinator_backend_kit::__private::{is_test_binary, is_time_virtual};
 use coordinator_backend_kit::Mutex;
 use coordinator_core::Backend;
 use coordinator_memory::__private::{is_durable, store_name};
@@ -100,14 +100,4 @@ fn test_thread() -> Option<ThreadId> {
     let thread = thread::current();
     let is_test = thread.name().is_some() && is_test_binary();
     (is_test || is_time_virtual()).then(|| thread.id())
-}
-
-/// Cargo runs tests from files named like `deps/api-0123456789abcdef`.
-fn is_test_binary() -> bool {
-    let path = std::env::current_exe().unwrap_or_default();
-    let name = path.file_stem().unwrap_or_default().to_string_lossy();
-    let is_hash =
-        |text: &str| text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    path.parent().is_some_and(|folder| folder.ends_with("deps"))
-        && name.rsplit_once('-').is_some_and(|(_, hash)| is_hash(hash))
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use coordinator_backend_kit::__private::{MEMORY_CANNOT_FENCE, is_memory_store};
 use coordinator_backend_kit::check_position;
 use coordinator_core::{BoxError, Key, Lease, StoreId};
 
@@ -141,7 +142,7 @@ impl FenceStatement {
         let Location { cluster, database, schema } =
             location(&lease.store).ok_or_else(|| FenceError::OtherStore {
                 lease: lease.store.clone(),
-                found: "the lease was not granted by Postgres".to_owned(),
+                found: why_not_postgres(&lease.store).to_owned(),
             })?;
         let sql =
             format!("select {{schema}}.check_store($1, $2)::text, {{schema}}.{function}::text");
@@ -152,6 +153,14 @@ impl FenceStatement {
             call: None,
             parameters: [cluster, database, lease.key.as_str(), &token].map(str::to_owned).into(),
         })
+    }
+}
+
+fn why_not_postgres(store: &StoreId) -> &'static str {
+    if is_memory_store(store) {
+        MEMORY_CANNOT_FENCE
+    } else {
+        "the lease was not granted by Postgres; send its token with your writes instead"
     }
 }
 

@@ -3,6 +3,7 @@
 mod abandoned;
 mod clients;
 mod items;
+mod memory_leases;
 mod statements;
 
 use std::time::{Duration, Instant};
