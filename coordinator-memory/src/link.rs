@@ -113,8 +113,12 @@ impl Link {
         self.change(|faults| faults.reorder = reorder);
     }
 
-    /// Pauses the member, like `SIGSTOP`. Its tasks stop running, but time still passes and
-    /// in-flight requests take effect. New processes that connect under this name start paused.
+    /// Pauses the tasks that the member's node has spawned, such as its lease renewals. Time still
+    /// passes, and in-flight requests take effect. New processes that connect under this name start
+    /// paused.
+    ///
+    /// An election's or a lock's callback runs in your own task, so it keeps running. To freeze that
+    /// too, as `SIGSTOP` would, put it inside [`Link::run`].
     pub fn pause(&self) {
         self.state.pause();
         self.server.changes.notify();
@@ -126,9 +130,9 @@ impl Link {
         self.state.resume();
     }
 
-    /// Kills all of the member's processes, like `kill -9`. Their tasks are dropped without
-    /// releasing leases or leaving the group. The next `connect` under this name starts a new
-    /// process.
+    /// Kills all of the member's processes, like `kill -9`. Their nodes' tasks, and the futures
+    /// inside [`Link::run`], are dropped without releasing leases or leaving the group. The next
+    /// `connect` under this name starts a new process.
     pub fn crash(&self) {
         self.state.crash();
         self.server.bus.update_connections();
@@ -138,8 +142,10 @@ impl Link {
     /// Runs a future as part of the member's newest process, so pausing the member also pauses the
     /// future. If the process crashes, this drops the future and returns `None`.
     ///
-    /// Use this for futures that your test awaits directly. Tasks spawned by a node are paused
-    /// automatically.
+    /// Wrap the code under test in this, as in `link.run(election.run(work))`, because an election's
+    /// or a lock's callback runs in the task that awaits it. Tasks spawned by a node are paused
+    /// automatically, but tasks that `future` spawns are not. `docs/testing-your-code.md` in the
+    /// repository has an example of a frozen leader.
     pub async fn run<F: Future>(&self, future: F) -> Option<F::Output> {
         let process = self.state.current();
         process.pause_switch.run(future).await
