@@ -117,7 +117,7 @@ pub enum AcquireError {
         source: BoxError,
     },
     /// The backend doesn't support this operation.
-    #[error("`{name}` requires a backend that provides `{part}`")]
+    #[error("`{name}` requires a backend that provides `{part}`{}", how_to_provide(part))]
     MissingPart {
         /// The key or keyspace.
         name: String,
@@ -165,6 +165,20 @@ impl AcquireError {
 
     pub(crate) fn missing_part(name: impl Into<String>, part: &'static str) -> Self {
         Self::MissingPart { name: name.into(), part }
+    }
+}
+
+/// Returns the advice that ends an error about a missing field of `Backend`.
+pub(crate) fn how_to_provide(part: &str) -> String {
+    const ADD_A_STORE: &str = "; a message broker alone can't, so add a store, as in \
+                               `coordinator_node::connect(url).await?.with_bus(bus)`";
+    match part {
+        "bus" => String::new(),
+        "locks" => format!(
+            "{ADD_A_STORE}; without a store, an election needs `ElectionConfig::by_vote` with \
+             fixed voters"
+        ),
+        _ => ADD_A_STORE.to_owned(),
     }
 }
 
@@ -264,7 +278,10 @@ pub enum SaveError {
         source: BoxError,
     },
     /// The backend has no checkpoint store.
-    #[error("checkpointing `{keyspace}` requires a backend that provides `checkpoints`")]
+    #[error(
+        "checkpointing `{keyspace}` requires a backend that provides `checkpoints`{}",
+        how_to_provide("checkpoints")
+    )]
     MissingPart {
         /// The keyspace.
         keyspace: Keyspace,

@@ -480,6 +480,21 @@ async fn sharding_requires_a_membership_store() {
     assert_eq!(part, "members");
 }
 
+#[tokio::test(start_paused = true)]
+async fn what_a_bus_alone_cannot_do_says_how_to_get_it() {
+    let store = MemoryStore::new();
+    let a = node(&store, "a").await;
+    let election = a.election("e").campaign().await.unwrap_err().to_string();
+    assert!(election.contains("by_vote"), "{election}");
+
+    let lock = a.lock("l").acquire().await.unwrap_err().to_string();
+    let tenants = async || Ok::<_, std::io::Error>(vec!["acme".to_owned()]);
+    let items = a.items("tenants", tenants).run(async |_| Ok(())).await.unwrap_err().to_string();
+    for error in [election, lock, items] {
+        assert!(error.contains("add a store") && error.contains("with_bus"), "{error}");
+    }
+}
+
 /// The same seed produces the same membership history.
 #[tokio::test(start_paused = true)]
 async fn runs_are_deterministic() {

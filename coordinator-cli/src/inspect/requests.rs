@@ -21,6 +21,7 @@ const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(6);
 
 const STOP_THE_LEADER: &str = "to replace the leader, stop it with SIGTERM or delete its pod";
+const CUSTOM_BUS: &str = "if it uses a custom message bus, this command can't reach it";
 
 #[derive(clap::Args)]
 struct Wait {
@@ -92,7 +93,8 @@ impl<'a> Term<'a> {
         ensure!(
             wait.send_until(request, has_ended).await?,
             "{} is still the leader after {:?} (--timeout); it may be finishing its work, \
-             be disconnected, or have been elected by fixed voters, who ignore this request",
+             be disconnected, or have been elected by fixed voters, who ignore this request; \
+             {CUSTOM_BUS}",
             self.holder.owner,
             wait.timeout
         );
@@ -227,7 +229,7 @@ impl Drain {
         ensure!(
             self.wait.send_until(request, is_gone).await?,
             "{id} is still a member after {:?} (--timeout); it may be finishing its work, or \
-             it was built without `drain_on_request()`",
+             it was built without `drain_on_request()`; {CUSTOM_BUS}",
             self.wait.timeout
         );
 

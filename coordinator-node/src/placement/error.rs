@@ -12,7 +12,10 @@ const MAX_LISTED: usize = 5;
 #[non_exhaustive]
 pub enum PlacementError {
     /// The backend doesn't support this operation.
-    #[error("this operation requires a backend that provides `{part}`")]
+    #[error(
+        "this operation requires a backend that provides `{part}`{}",
+        crate::errors::how_to_provide(part)
+    )]
     MissingPart {
         /// The field of `Backend` that is `None`.
         part: &'static str,

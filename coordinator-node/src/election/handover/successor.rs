@@ -76,7 +76,7 @@ impl Successor<'_> {
         // Without a store, the successor's first heartbeat may only just have arrived.
         match member.or_else(find_in_roster) {
             Some(member) if !ignores_probes(&member) => {
-                Err(self.not_ready("is not a candidate, or is not responding"))
+                Err(self.not_ready("is not a candidate, or is not responding on this message bus"))
             }
             None if roster().is_some() => Err(self.unknown()),
             Some(_) | None => Ok(()),
