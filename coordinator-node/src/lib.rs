@@ -192,10 +192,10 @@ pub use schedule::{
     ScheduleError, ScheduleReport, ScheduleRow, ScheduleSet, ScheduleState, ScheduleStatus,
     ScheduledRun,
 };
-#[cfg(feature = "postgres")]
-pub use shards::Batches;
 #[doc(inline)]
 pub use shards::keyspace::{DEFAULT_SHARDS, Handoff, OnError, ShardConfig};
+#[cfg(feature = "postgres")]
+pub use shards::tables::Batches;
 pub use shards::{
     ConsumeError, DenseShard, ItemConfig, ItemSource, Items, OwnedItem, OwnedShard, Router,
     Sharding, Shards, TopicConsumer,

@@ -3,8 +3,6 @@
 //! [`planner`] assigns shards to members, and [`keyspace`] runs the shards assigned to this node.
 //! The other submodules implement the public API.
 
-#[cfg(feature = "postgres")]
-mod batches;
 mod checkpoint;
 mod consumer;
 mod document_cache;
@@ -22,13 +20,10 @@ mod router;
 mod run;
 mod sharding;
 mod source_check;
-#[cfg(feature = "postgres")]
-mod table_source;
+pub(crate) mod tables;
 
 use coordinator_core::Keyspace;
 
-#[cfg(feature = "postgres")]
-pub use batches::Batches;
 pub use consumer::{ConsumeError, TopicConsumer, consume_with_json_checkpoint, next_until};
 pub use guard::{DenseShard, OwnedShard};
 #[cfg(feature = "schedule")]

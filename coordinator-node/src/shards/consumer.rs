@@ -1,5 +1,7 @@
 //! Consumes a durable topic, and keeps the cursor in the shard's checkpoint (U26).
 
+mod consumed_topic;
+mod lag;
 mod loss;
 mod mark;
 mod position;
@@ -20,13 +22,13 @@ use tracing::warn;
 
 use super::checkpoint::outcome;
 use super::guard::OwnedShard;
-use super::keyspace::ConsumedTopic;
 use super::poison::option;
 use super::source_check;
 use crate::bus::{Incoming, ShardedTopic};
 use crate::errors::SaveError;
 use crate::runtime::portable::sleep;
 use crate::telemetry;
+use consumed_topic::ConsumedTopic;
 use position::{Format, Position};
 use source::{Item, Reader, Source};
 
@@ -262,10 +264,8 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
             Incoming::Gap(gap) => {
                 warn!(%keyspace, %shard, cause = %gap.cause, missing = gap.missing,
                     "topic consumer may have missed messages");
-                if gap.cause == GapCause::LogReset
-                    && let Some(consumed) = self.shard.lease.consumed_topic()
-                {
-                    mark::restore(&self.shard.lease, consumed.topic.clone());
+                if gap.cause == GapCause::LogReset {
+                    mark::restore(&self.shard.lease, self.position.topic().clone());
                 }
                 None
             }
@@ -310,11 +310,17 @@ fn check<T: Payload>(
         return Err(ConsumeError::NotDurable { topic });
     }
     topic.check().map_err(|bad| BusError::rejected("subscribe to", &topic, bad))?;
-    let consumed = lease.reserve_for(&topic);
+    let create = || ConsumedTopic::new(topic.clone(), lease.state.clone());
+    let Some(consumed) = lease.reserve_for(create) else {
+        let problem = format!(
+            "this shard of `{keyspace}` already consumes a table; give each consumer its own keyspace"
+        );
+        return Err(ConsumeError::OtherSource { keyspace, problem });
+    };
     if consumed.topic != topic {
         return Err(ConsumeError::SecondTopic { keyspace, first: consumed.topic.clone() });
     }
-    Ok(consumed.clone())
+    Ok(consumed)
 }
 
 /// An error from starting or reading a [`TopicConsumer`].

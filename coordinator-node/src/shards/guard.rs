@@ -39,8 +39,8 @@ use crate::shards::keyspace::{KeyHash, ShardLease};
 /// ```
 ///
 /// After a crash, the next owner reprocesses everything since the last `save`. To commit the
-/// position atomically with your writes, use `SaveIn` on Postgres or `fenced_with_position` on
-/// Redis.
+/// position atomically with your writes, use `SaveIn` in an SQL transaction, or
+/// `fenced_with_position` on Redis.
 #[must_use = "dropping the guard signals that the work has stopped"]
 #[derive(Debug)]
 pub struct OwnedShard {

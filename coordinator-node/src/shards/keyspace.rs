@@ -3,19 +3,17 @@
 
 mod checkpoint_reads;
 mod config;
-mod consumed_topic;
+mod consumer;
 mod deferred_save;
 mod driver;
+mod lag;
 mod losses;
 mod served;
 mod service;
 mod shard_lease;
-#[cfg(feature = "postgres")]
-mod table_readers;
-mod topic_lag;
 
 pub use config::{DEFAULT_SHARDS, OnError, ShardConfig};
-pub(crate) use consumed_topic::ConsumedTopic;
+pub(crate) use consumer::{Consumer, Meter, Owned};
 #[doc(inline)]
 pub use coordinator_core::machine::planner::Handoff;
 pub(crate) use deferred_save::{DeferredSave, Unsaved};

@@ -9,8 +9,6 @@ use coordinator_core::{Backoff, BoxError, Layout, LostCause, with_causes};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span, debug, warn};
 
-#[cfg(feature = "postgres")]
-use super::batches::shrink_failed_batch;
 use super::guard::Guard;
 use super::progress::Progress;
 use crate::errors::{AcquireError, RunError};
@@ -23,7 +21,7 @@ use crate::runtime::spans;
 use crate::runtime::tasks::catch_panic;
 use crate::shards::failing::RECOVERED_AFTER;
 use crate::shards::keyspace::{
-    GrantId, OnError, Service, ShardConfig, ShardHandler, ShardLease, Stop,
+    Consumer, GrantId, OnError, Service, ShardConfig, ShardHandler, ShardLease, Stop,
 };
 use crate::telemetry;
 
@@ -159,13 +157,7 @@ where
                 return;
             }
             let failed_at = context.now();
-            // Box the batch, so that it doesn't inflate the task of every healthy shard.
-            #[cfg(feature = "postgres")]
-            let batch = shrink_failed_batch(&lease).map(Box::new);
-            #[cfg(feature = "postgres")]
-            let can_move = G::CAN_MOVE && !batch.as_ref().is_some_and(|it| it.prevents_move());
-            #[cfg(not(feature = "postgres"))]
-            let can_move = G::CAN_MOVE;
+            let can_move = lease.consumer().is_none_or(Consumer::work_failed) && G::CAN_MOVE;
             let progress = if self.config.on_error == OnError::Stop {
                 Progress::default()
             } else {
@@ -177,10 +169,9 @@ where
             }
             failures = failures.saturating_add(1);
             warn!(%keyspace, %shard, item = lease.item.as_deref(), failures, %error, "shard work failed");
-            // After progress, the row may have committed before the failure.
-            #[cfg(feature = "postgres")]
-            if let Some(batch) = batch.filter(|_| !progress.is_made()) {
-                batch.log_if_repeated(&lease);
+            // After progress, the event may have committed before the failure.
+            if let Some(consumer) = lease.consumer().filter(|_| !progress.is_made()) {
+                consumer.made_no_progress();
             }
             if self.config.on_error == OnError::Stop {
                 return self.fail(&lease, source);

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::save_numbered;
 use crate::errors::SaveError;
-use crate::shards::keyspace::{DeferredSave, ShardLease, Unsaved};
+use crate::shards::keyspace::{Consumer, DeferredSave, ShardLease, Unsaved};
 
 impl DeferredSave {
     /// Replaces the unsaved position. It is saved `interval` after the first one that it replaces.
@@ -106,9 +106,9 @@ impl DeferredSave {
 /// Saves the position that the grant's topic consumer has deferred, if any. Call this before reading
 /// the checkpoint.
 pub(in crate::shards) async fn flush(lease: &Arc<ShardLease>) -> Result<(), SaveError> {
-    match lease.consumed_topic() {
+    match lease.consumer().and_then(Consumer::deferred) {
         // Box the future, so that it doesn't inflate the tasks of other work.
-        Some(consumed) => Box::pin(consumed.deferred.flush(lease)).await,
+        Some(deferred) => Box::pin(deferred.flush(lease)).await,
         None => Ok(()),
     }
 }

@@ -5,14 +5,15 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use coordinator_core::__private::excerpt;
-use coordinator_core::{Cursor, Keyspace, Start};
+use coordinator_core::{Cursor, Keyspace, Start, Topic};
 use tracing::warn;
 
+use super::consumed_topic::ConsumedTopic;
 use super::loss::{self, Loaded};
 use crate::errors::SaveError;
 use crate::runtime::topic_log::cursor_in;
 use crate::shards::guard::OwnedShard;
-use crate::shards::keyspace::{ConsumedTopic, LossMark, ShardLease};
+use crate::shards::keyspace::{LossMark, ShardLease};
 use crate::shards::poison::{FailedEvent, REPEATED};
 
 /// How a cursor is written. Each language keeps the form that its own `load` returns as a cursor, so
@@ -84,6 +85,10 @@ impl Position {
         })
     }
 
+    pub(super) fn topic(&self) -> &Topic {
+        &self.consumed.topic
+    }
+
     pub(super) fn was_lost(&self) -> bool {
         self.loss.is_some()
     }
@@ -129,7 +134,7 @@ impl Position {
     pub(super) fn delivered(&mut self, shard: &OwnedShard, cursor: Option<Cursor>) {
         let served = &shard.lease.served;
         self.consumed.delivered(cursor.as_ref(), served.context.now());
-        served.topic_lag.wake();
+        served.lag.wake();
         self.current = Current::Handling(cursor);
     }
 

@@ -19,7 +19,7 @@ use crate::shards::progress::Progress;
 /// Dropping it signals that the work has stopped, which lets a pending handoff proceed. If you drop
 /// it before being asked to drain, the item sits idle until it is revoked.
 ///
-/// To commit a position atomically with your writes, use `SaveIn` on Postgres or
+/// To commit a position atomically with your writes, use `SaveIn` in an SQL transaction, or
 /// `fenced_with_position` on Redis.
 #[must_use = "dropping the guard signals that the work has stopped"]
 #[derive(Debug)]

@@ -11,11 +11,9 @@ use tokio::sync::{Notify, OnceCell};
 
 use super::ShardConfig;
 use super::checkpoint_reads::CheckpointReads;
+use super::lag::LagReporter;
 use super::losses::{LossMark, Losses};
 use super::shard_lease::{GrantId, ShardLease};
-#[cfg(feature = "postgres")]
-use super::table_readers::TableReaders;
-use super::topic_lag::TopicLag;
 use crate::bus::Bus;
 use crate::members::Membership;
 use crate::runtime::context::Context;
@@ -57,9 +55,7 @@ pub(crate) struct ServedKeyspace {
     pub(crate) accepted_source: Mutex<Option<Source>>,
     pub(crate) failing: Arc<FailingWork>,
     pub(crate) checkpoint_reads: CheckpointReads,
-    #[cfg(feature = "postgres")]
-    pub(crate) table_readers: Arc<TableReaders>,
-    pub(crate) topic_lag: Arc<TopicLag>,
+    pub(crate) lag: Arc<LagReporter>,
     /// The log behind the bus, once a consumer has looked for it. A custom bus has none.
     pub(crate) topic_log: OnceCell<Option<TopicLog>>,
     pub(crate) losses: Mutex<Losses>,
@@ -119,9 +115,7 @@ impl ServedKeyspace {
             accepted_source: Mutex::default(),
             failing: FailingWork::new(&context, &membership, &keyspace),
             checkpoint_reads: CheckpointReads::default(),
-            #[cfg(feature = "postgres")]
-            table_readers: TableReaders::new(&context, &keyspace),
-            topic_lag: TopicLag::new(&context, &keyspace),
+            lag: LagReporter::new(&context, &keyspace),
             topic_log: OnceCell::new(),
             losses: Mutex::default(),
             context,

@@ -1,17 +1,17 @@
 //! The lease on a granted shard.
 
+use std::any::Any;
 use std::num::NonZeroU16;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use coordinator_core::__private::item_checkpoint;
 use coordinator_core::{
-    Backend, Epoch, FencingToken, Incarnation, Key, Keyspace, Layout, Lease, Routing, ShardId,
-    Topic, Work,
+    Backend, Epoch, FencingToken, Incarnation, Key, Keyspace, Layout, Lease, Routing, ShardId, Work,
 };
 use tracing::info;
 
-use super::consumed_topic::ConsumedTopic;
+use super::consumer::Consumer;
 use super::served::{KeepAlive, ServeRequest, ServedKeyspace};
 use crate::lease::{LeaseState, SharedWindow};
 use crate::runtime::active_work::{WorkKind, WorkTicket};
@@ -25,7 +25,7 @@ pub(crate) enum KeyHash {
     /// The keyspace's [`Routing`].
     Routing,
     /// The hash of a table's key column.
-    #[cfg(feature = "postgres")]
+    #[allow(dead_code, reason = "table consumers are an optional feature")]
     Table,
 }
 
@@ -56,8 +56,8 @@ pub(crate) struct ShardLease {
     pub(crate) served: Arc<ServedKeyspace>,
     /// Whether we have claimed the checkpoint with our token.
     pub(crate) claimed: AtomicBool,
-    /// The topic whose cursor a consumer keeps in the checkpoint.
-    consumed_topic: OnceLock<Arc<ConsumedTopic>>,
+    /// The consumer that keeps its position in the checkpoint.
+    consumer: OnceLock<Arc<dyn Consumer>>,
     /// See [`Self::use_hash`].
     key_hash: OnceLock<KeyHash>,
     /// See [`Self::mark_consumer`].
@@ -99,10 +99,7 @@ impl ShardLease {
         let owner = context.member_id.clone();
         let lease = Lease::new(key, owner, fence, served.store_id.clone());
         let drain_timeout = request.config.drain_timeout;
-        #[cfg(feature = "postgres")]
-        if item.is_none() {
-            served.table_readers.granted(shard, count);
-        }
+        served.lag.granted(shard, count);
         Arc::new(Self {
             state: Arc::new(tenure.window.lease(lease, tenure.backend.clone())),
             window: tenure.window.clone(),
@@ -114,7 +111,7 @@ impl ShardLease {
             count,
             routing: request.config.routing,
             served: served.clone(),
-            consumed_topic: OnceLock::new(),
+            consumer: OnceLock::new(),
             key_hash: OnceLock::new(),
             claimed: AtomicBool::new(false),
             has_consumer: AtomicBool::new(false),
@@ -131,18 +128,19 @@ impl ShardLease {
         self.item.as_deref().map_or(self.shard.into(), Work::from)
     }
 
-    /// Reserves the checkpoint for a consumer of `topic`, unless it is already reserved. Returns the
-    /// reservation, which may be for another topic.
-    pub(crate) fn reserve_for(&self, topic: &Topic) -> &Arc<ConsumedTopic> {
-        self.consumed_topic.get_or_init(|| {
-            let consumed = Arc::new(ConsumedTopic::new(topic.clone(), self.state.clone()));
-            self.served.topic_lag.insert(self.shard, &consumed);
-            consumed
-        })
+    /// Reserves the checkpoint for a consumer, unless it is already reserved. Returns the grant's
+    /// consumer, or `None` if that isn't a `C`.
+    pub(crate) fn reserve_for<C: Consumer>(&self, create: impl FnOnce() -> C) -> Option<Arc<C>> {
+        let consumer = self.consumer.get_or_init(|| {
+            let consumer: Arc<dyn Consumer> = Arc::new(create());
+            self.served.lag.insert(self.id(), &consumer);
+            consumer
+        });
+        Arc::<dyn Any + Send + Sync>::downcast(consumer.clone()).ok()
     }
 
-    pub(crate) fn consumed_topic(&self) -> Option<&ConsumedTopic> {
-        self.consumed_topic.get().map(Arc::as_ref)
+    pub(crate) fn consumer(&self) -> Option<&dyn Consumer> {
+        self.consumer.get().map(Arc::as_ref)
     }
 
     /// Fails if the work has already used the other hash, which gives this shard other keys.
@@ -183,10 +181,7 @@ impl ShardLease {
 
 impl Drop for ShardLease {
     fn drop(&mut self) {
-        #[cfg(feature = "postgres")]
-        if self.item.is_none() {
-            self.served.table_readers.released(self.shard);
-        }
+        self.served.lag.released(self.shard);
         self.served.lease_dropped(self.id());
     }
 }

@@ -131,6 +131,23 @@ async fn another_sequence_of_the_same_table_and_a_topic_are_refused() {
 }
 
 #[tokio::test]
+async fn a_shard_cannot_consume_both_a_table_and_a_topic() {
+    let Some(fleet) = Fleet::new().await else { return };
+    let process = fleet.start().await;
+    let orders = process.node.bus().sharded(&Topic::<String>::new("orders"), String::clone);
+    let events = process.backend.event_table(format!("{}.events", fleet.keyspace()), "id");
+
+    let _batches = process.shards[0].batches(&events, "account").unwrap();
+    let error = process.shards[0].consume_sharded(&orders).await.unwrap_err().to_string();
+    assert!(error.contains("already consumes a table"), "{error}");
+
+    // The grant keeps its consumer, although the keyspace's positions refuse the topic.
+    process.shards[1].consume_sharded(&orders).await.unwrap_err();
+    let error = process.shards[1].batches(&events, "account").unwrap_err().to_string();
+    assert!(error.contains("already consumes a topic"), "{error}");
+}
+
+#[tokio::test]
 async fn a_rename_or_a_rebuild_needs_no_step() {
     for (change, table) in [
         ("alter table {schema}.events rename to journal", "journal"),

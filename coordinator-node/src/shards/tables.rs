@@ -1,18 +1,22 @@
 //! Consumes a Postgres table in batches.
+#![cfg(feature = "postgres")]
+
+mod consumed_table;
+mod lag;
+mod source;
 
 use std::sync::{Arc, Weak};
 
-use coordinator_core::__private::excerpt;
 use coordinator_core::{Keyspace, Lease, LeaseGuard, Lost, ShardGuard, ShardId};
-use coordinator_postgres::__private::{FailedBatch, FailedRow, ShardReader};
+use coordinator_postgres::__private::ShardReader;
 use coordinator_postgres::{Batch, BatchConfig, BatchError, EventTable};
 
 use super::OwnedShard;
 use super::checkpoint::watch_fence;
 use super::keyspace::{KeyHash, ShardLease};
-use super::poison::{FailedEvent, option};
-use super::table_source;
+use super::poison::option;
 use crate::lease::LeaseView;
+use consumed_table::ConsumedTable;
 
 /// A shard's batches of a Postgres table, from [`OwnedShard::batches`].
 #[derive(Debug)]
@@ -34,7 +38,7 @@ impl OwnedShard {
     ///
     /// # Errors
     /// Returns [`BatchError::Rejected`] if a setting is invalid, if this shard already consumes
-    /// another table, or if you pass a key after calling [`Self::owns`].
+    /// a topic or another table, or if you pass a key after calling [`Self::owns`].
     ///
     /// # Example
     /// ```
@@ -83,9 +87,13 @@ impl OwnedShard {
             self.lease.use_hash(KeyHash::Table).map_err(|problem| reader.rejected(problem))?;
         }
         let reader = Arc::new(reader);
-        let owner = Arc::downgrade(&self.lease);
-        let state = self.lease.state.clone();
-        served.table_readers.insert(self.lease.id(), owner, state, reader.clone())?;
+        let Some(consumed) = self.lease.reserve_for(|| ConsumedTable::new(&self.lease, &reader))
+        else {
+            let problem =
+                "this shard already consumes a topic; give each consumer its own keyspace";
+            return Err(reader.rejected(problem));
+        };
+        consumed.use_reader(&reader)?;
         self.lease.mark_consumer();
         Ok(Batches { reader, view: self.view(), unchecked: Some(Arc::downgrade(&self.lease)) })
     }
@@ -103,48 +111,13 @@ impl Batches {
     /// was reset, or the keyspace has positions in another table. The message says what to change.
     pub async fn next(&mut self) -> Result<Option<Batch>, BatchError> {
         if let Some(lease) = &self.unchecked {
-            let check = table_source::check(lease, &self.reader);
+            let check = source::check(lease, &self.reader);
             if self.view.until_drain(check).await.transpose()? != Some(true) {
                 return Ok(None);
             }
             self.unchecked = None;
         }
         self.view.until_drain(self.reader.next()).await.transpose()
-    }
-}
-
-/// The batch that the shard's work had claimed when it failed.
-pub(super) struct BatchFailure {
-    reader: Arc<ShardReader>,
-    batch: FailedBatch,
-}
-
-/// Makes the batch that the work has failed on come again smaller, if it had claimed one (C9).
-pub(super) fn shrink_failed_batch(lease: &ShardLease) -> Option<BatchFailure> {
-    let reader = lease.served.table_readers.get(lease.id())?;
-    let batch = reader.work_failed()?;
-    Some(BatchFailure { reader, batch })
-}
-
-impl BatchFailure {
-    /// Returns whether the shard should stay, because a new owner would start again from the full
-    /// size, and repeat the effects of each batch that times out (C9).
-    pub(super) fn prevents_move(&self) -> bool {
-        self.batch.was_too_large
-    }
-
-    /// Logs the command that skips the batch's only row, if it has failed repeatedly.
-    pub(super) fn log_if_repeated(&self, lease: &ShardLease) {
-        let Some(FailedRow { id, checkpoint, failures }) = &self.batch.row else {
-            return;
-        };
-        let event = FailedEvent {
-            name: &format!("row {id} of `{}`", excerpt(self.reader.table())),
-            failures: *failures,
-            position: checkpoint.as_deref(),
-            skip_to: &id.to_string(),
-        };
-        event.log_if_repeated(lease);
     }
 }
 

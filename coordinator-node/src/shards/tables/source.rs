@@ -1,4 +1,4 @@
-//! Describes a table for the [check](super::source_check) of a keyspace's source.
+//! Describes a table for the [check](crate::shards::source_check) of a keyspace's source.
 
 use std::future::ready;
 use std::sync::{Arc, Weak};
@@ -9,10 +9,10 @@ use coordinator_postgres::__private::{ShardReader, TableIdentity};
 use coordinator_postgres::BatchError;
 use futures_util::FutureExt as _;
 
-use super::checkpoint::outcome;
-use super::keyspace::ShardLease;
-use super::source_check::{self, IsOther};
 use crate::runtime::source_record::{Source, Table};
+use crate::shards::checkpoint::outcome;
+use crate::shards::keyspace::ShardLease;
+use crate::shards::source_check::{self, IsOther};
 
 /// Fails if the keyspace's positions belong to another source (C10). Returns `false` if the shard was
 /// lost first. An unfinished call doesn't delay a handoff.

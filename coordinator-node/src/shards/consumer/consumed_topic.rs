@@ -6,8 +6,8 @@ use std::time::Duration;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{Cursor, Moment, Topic};
 
-use super::deferred_save::DeferredSave;
 use crate::lease::LeaseState;
+use crate::shards::keyspace::DeferredSave;
 
 /// How long a restarted consumer can wait for the item that it failed on before we conclude that the
 /// item is gone. A gap or a message that isn't stored may not come again.
