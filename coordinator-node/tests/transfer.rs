@@ -132,11 +132,11 @@ async fn a_late_request_to_hand_over_does_not_end_the_term_of_the_successor() {
 #[tokio::test(start_paused = true)]
 async fn a_successor_that_cannot_take_over_does_not_disturb_the_leader() {
     for (case, expected) in [
-        ("idle", "is not a candidate, or is not responding"),
+        ("idle", "is not a candidate, or is not responding on this message bus"),
         ("elsewhere", "is not a candidate"),
         ("withdrawn", "is not a candidate"),
         ("draining", "is shutting down"),
-        ("frozen", "is not responding"),
+        ("frozen", "is not responding on this message bus"),
         ("dead", "is not a live member"),
     ] {
         let store = MemoryStore::new();
