@@ -1,4 +1,4 @@
-//! One [service](service) that is tested in memory, and deployed on whichever backend you choose.
+//! One service that is tested in memory, and deployed on whichever backend you choose.
 //!
 //! The program runs three replicas in turn, and leaves a group's records in the store:
 //!
