@@ -264,8 +264,10 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
             Incoming::Gap(gap) => {
                 warn!(%keyspace, %shard, cause = %gap.cause, missing = gap.missing,
                     "topic consumer may have missed messages");
-                if gap.cause == GapCause::LogReset {
-                    mark::restore(&self.shard.lease, self.position.topic().clone());
+                if gap.cause == GapCause::LogReset
+                    && let Some(consumed) = self.shard.lease.consumed_topic()
+                {
+                    mark::restore(&self.shard.lease, consumed.topic.clone());
                 }
                 None
             }

@@ -1,5 +1,6 @@
 //! What a grant remembers about its topic consumer, across restarts of the work.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::{Cursor, Moment, Topic};
 
 use crate::lease::LeaseState;
-use crate::shards::keyspace::DeferredSave;
+use crate::shards::keyspace::{DeferredSave, ShardLease};
 
 /// How long a restarted consumer can wait for the item that it failed on before we conclude that the
 /// item is gone. A gap or a message that isn't stored may not come again.
@@ -30,6 +31,14 @@ struct Unhandled {
     failures: u32,
     /// When a restarted consumer began to wait for it.
     awaited_since: Option<Moment>,
+}
+
+impl ShardLease {
+    /// Returns the grant's consumer, if it consumes a topic.
+    pub(super) fn consumed_topic(&self) -> Option<&ConsumedTopic> {
+        let consumer: &dyn Any = self.consumer()?;
+        consumer.downcast_ref()
+    }
 }
 
 impl ConsumedTopic {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use coordinator_core::__private::excerpt;
-use coordinator_core::{Cursor, Keyspace, Start, Topic};
+use coordinator_core::{Cursor, Keyspace, Start};
 use tracing::warn;
 
 use super::consumed_topic::ConsumedTopic;
@@ -83,10 +83,6 @@ impl Position {
             unsaved_start: None,
             current: Current::Done,
         })
-    }
-
-    pub(super) fn topic(&self) -> &Topic {
-        &self.consumed.topic
     }
 
     pub(super) fn was_lost(&self) -> bool {
