@@ -1,7 +1,8 @@
-"""Compares `consume` on a backlog with a replay through `until_drain`, which saves nothing.
+"""Compares reading a backlog under a lease with a plain subscription outside any lease.
 
 A worker takes a URL, a group, a keyspace, one of the `MODES`, and a number of messages. It reads
-that many from the topic `backlog` on a shard, and prints how many seconds that took.
+that many from the topic `backlog`, and prints how many seconds passed between the first and the
+last. That leaves out the start, where a new keyspace's consumer waits for a second.
 """
 
 import os
@@ -12,12 +13,18 @@ import uuid
 from contenders import WORKERS, Contender
 from report import table
 
-BACKLOG = 10_000
+BACKLOG = 30_000
 # Each mode's label, and how many messages it reads. The first is the baseline.
 MODES = {
-    "replay": ("a replay", BACKLOG),
+    "plain": ("a plain subscription", BACKLOG),
+    "drain": ("`until_drain`", BACKLOG),
     "each": ("`consume`", 500),
     "interval": ("`consume`, saving once a second", BACKLOG),
+}
+# Each store's variable, and the URL parameter that makes its bus durable.
+STORES = {
+    "Postgres": ("COORDINATOR_TEST_POSTGRES_URL", "spill=always"),
+    "Redis": ("COORDINATOR_TEST_REDIS_URL", "durable=true"),
 }
 PYTHON = (sys.executable, str(WORKERS / "consume_topic.py"))
 LANGUAGES = {
@@ -28,7 +35,11 @@ LANGUAGES = {
 
 
 def topic_backlog(rounds: int) -> None:
-    url = os.environ["COORDINATOR_TEST_POSTGRES_URL"] + "?trust_empty_store=true&spill=always"
+    for store, (variable, durable) in STORES.items():
+        compare(store, f"{os.environ[variable]}?trust_empty_store=true&{durable}", rounds)
+
+
+def compare(store: str, url: str, rounds: int) -> None:
     group = uuid.uuid4().hex
     subprocess.run([*PYTHON, "publish", url, group, str(BACKLOG)], check=True)
     for language, command in LANGUAGES.items():
@@ -37,5 +48,6 @@ def topic_backlog(rounds: int) -> None:
             for mode, (label, count) in MODES.items():
                 arguments = [url, group, uuid.uuid4().hex, mode, str(count)]
                 seconds = float(subprocess.check_output([*command, *arguments]))
-                samples.setdefault(Contender(label, command), []).append(count / seconds)
-        table(f"A topic's backlog on Postgres, from {language}", "per second", samples)
+                cost = 1e6 * seconds / (count - 1)
+                samples.setdefault(Contender(label, command), []).append(cost)
+        table(f"A topic's backlog on {store}, from {language}", "µs a message", samples)

@@ -3,18 +3,30 @@ import { connect } from 'coordinator-fleet'
 
 const [url, group, keyspace, mode, count] = process.argv.slice(2)
 const node = await connect(url, { group })
-const elapsed = await new Promise(resolve => {
-  node.shards(keyspace, { count: 1 }, async shard => {
-    const started = performance.now()
-    const messages =
-      mode === 'replay'
-        ? shard.untilDrain(await node.subscribe('backlog', { start: 'oldest' }))
-        : shard.consume('backlog', mode === 'interval' ? { saveEvery: 1000 } : {})
-    let read = 0
-    for await (const { type } of messages) if (type !== 'gap' && ++read === Number(count)) break
-    resolve(performance.now() - started)
-    await shard.waitForDrain()
+const subscribe = () => node.subscribe('backlog', { start: 'oldest' })
+
+async function time(messages) {
+  let started
+  let left = Number(count)
+  for await (const { type } of messages) {
+    started ??= performance.now()
+    if (type !== 'gap' && --left === 0) return performance.now() - started
+  }
+}
+
+function timeOnShard() {
+  return new Promise(resolve => {
+    node.shards(keyspace, { count: 1 }, async shard => {
+      const messages =
+        mode === 'drain'
+          ? shard.untilDrain(await subscribe())
+          : shard.consume('backlog', mode === 'interval' ? { saveEvery: 1000 } : {})
+      resolve(await time(messages))
+      await shard.waitForDrain()
+    })
   })
-})
+}
+
+const elapsed = mode === 'plain' ? await time(await subscribe()) : await timeOnShard()
 console.log(elapsed / 1000)
 await node.close()

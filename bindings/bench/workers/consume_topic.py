@@ -3,8 +3,10 @@
 import asyncio
 import queue
 import sys
+from collections.abc import AsyncIterable, Iterable
 from itertools import islice
 from time import monotonic
+from typing import Any
 
 from coordinator_fleet import connect, sync
 
@@ -15,50 +17,61 @@ async def publish(url: str, group: str, count: str) -> None:
             await asyncio.gather(*(node.publish("backlog", "order") for _ in range(100)))
 
 
-async def read_async(url: str, group: str, keyspace: str, mode: str, count: str) -> None:
+def open_leased(node: Any, shard: Any, mode: str) -> Any:
+    if mode == "drain":
+        return shard.until_drain(node.subscribe("backlog", oldest=True))
+    return shard.consume("backlog", save_every=1 if mode == "interval" else None)
+
+
+async def time_async(messages: AsyncIterable[object], count: int) -> float:
+    await anext(messages := aiter(messages))
+    started = monotonic()
+    for _ in range(count - 1):
+        await anext(messages)
+    return monotonic() - started
+
+
+def time_blocking(messages: Iterable[object], count: int) -> float:
+    next(messages := iter(messages))
+    started = monotonic()
+    for _ in islice(messages, count - 1):
+        pass
+    return monotonic() - started
+
+
+async def read_async(url: str, group: str, keyspace: str, mode: str, count: str) -> float:
     elapsed: asyncio.Queue[float] = asyncio.Queue()
     async with connect(url, group=group) as node:
+        if mode == "plain":
+            return await time_async(node.subscribe("backlog", oldest=True), int(count))
 
         @node.shards(keyspace, count=1)
         async def read(shard):
-            started, left = monotonic(), int(count)
-            if mode == "replay":
-                messages = shard.until_drain(node.subscribe("backlog", oldest=True))
-            else:
-                messages = shard.consume("backlog", save_every=1 if mode == "interval" else None)
-            async for _ in messages:
-                if not (left := left - 1):
-                    break
-            elapsed.put_nowait(monotonic() - started)
+            elapsed.put_nowait(await time_async(open_leased(node, shard, mode), int(count)))
             await shard.wait_for_drain()
 
-        print(await elapsed.get())
+        return await elapsed.get()
 
 
-def read_blocking(url: str, group: str, keyspace: str, mode: str, count: str) -> None:
+def read_blocking(url: str, group: str, keyspace: str, mode: str, count: str) -> float:
     elapsed: queue.Queue[float] = queue.Queue()
     with sync.Node(url, group=group) as node:
+        if mode == "plain":
+            return time_blocking(node.subscribe("backlog", oldest=True), int(count))
 
         @node.shards(keyspace, count=1)
         def read(shard):
-            started = monotonic()
-            if mode == "replay":
-                messages = shard.until_drain(node.subscribe("backlog", oldest=True))
-            else:
-                messages = shard.consume("backlog", save_every=1 if mode == "interval" else None)
-            for _ in islice(messages, int(count)):
-                pass
-            elapsed.put(monotonic() - started)
+            elapsed.put(time_blocking(open_leased(node, shard, mode), int(count)))
             shard.wait_for_drain()
 
         node.start()
-        print(elapsed.get())
+        return elapsed.get()
 
 
 match sys.argv[1:]:
     case ["publish", *arguments]:
         asyncio.run(publish(*arguments))
     case ["asyncio", *arguments]:
-        asyncio.run(read_async(*arguments))
+        print(asyncio.run(read_async(*arguments)))
     case ["blocking", *arguments]:
-        read_blocking(*arguments)
+        print(read_blocking(*arguments))
