@@ -24,8 +24,7 @@ pub use crate::shards::failing::Problem;
 use crate::shards::failing::{FailingWork, LEADER_ITEM};
 use crate::shards::keyspace::OnError;
 pub use crate::shards::{
-    consume_with_json_checkpoint, forward_shards, item_failed, item_finished, item_progress,
-    local_source, next_until,
+    ReadAhead, forward_shards, item_failed, item_finished, item_progress, local_source,
 };
 
 /// Tells the node that its caller begins to stop work at 70% of the TTL.

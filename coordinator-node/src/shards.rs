@@ -24,7 +24,7 @@ pub(crate) mod tables;
 
 use coordinator_core::Keyspace;
 
-pub use consumer::{ConsumeError, TopicConsumer, consume_with_json_checkpoint, next_until};
+pub use consumer::{ConsumeError, ReadAhead, TopicConsumer};
 pub use guard::{DenseShard, OwnedShard};
 #[cfg(feature = "schedule")]
 pub(crate) use item_source::Fetch;

@@ -6,6 +6,7 @@ mod marks;
 #[cfg(feature = "export")]
 mod moves;
 mod poison;
+mod read_ahead;
 mod save_every;
 mod sharded;
 mod sources;

@@ -114,6 +114,16 @@ impl Bridge {
         Ok(self.inner()?.session.leases.get(lease)?.lease()?.token.get())
     }
 
+    /// Returns whether the host may start the first of the `unread` items that it has buffered from
+    /// a stream that ends with `lease`. If so, it must start that item, and otherwise send `next`.
+    /// Fails if the lease has ended.
+    pub fn advance(&self, stream: Handle, lease: Handle, unread: usize) -> Result<bool, Error> {
+        let session = &self.inner()?.session;
+        let held = session.leases.get(lease)?;
+        let stream = session.streams.get(stream);
+        stream.map_or(Ok(false), |stream| stream.advance(&held, unread, &session.stops))
+    }
+
     /// Returns the queued events, if any. This call also proves that the host is responsive, so
     /// make it on the event loop that runs the work.
     pub fn take_events(&self) -> Result<Vec<Event>, Error> {

@@ -1,77 +1,99 @@
 //! Runs a shard's topic consumer for the host.
-//!
-//! The consumer borrows the shard's guard, and a handoff waits for that guard. It therefore lives in
-//! a task that ends with the lease, even if the host never closes the stream.
 
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_node::__private::{consume_with_json_checkpoint, next_until};
-use coordinator_node::{Bytes, Incoming, Topic, TopicConsumer};
-use tokio::sync::{mpsc, oneshot};
+use coordinator_node::__private::ReadAhead;
+use coordinator_node::{Bytes, Incoming, OwnedShard, Topic};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::Error;
+use crate::error::{Error, Kind};
 use crate::leases::{Guard, HeldLease, requires};
 
-type Next = Result<Option<Incoming<Bytes>>, Error>;
+const OUT_OF_STEP: &str = "a read of this loop was interrupted, or two threads read it at once; \
+     start a new loop, which resumes after the last handled message";
+
+/// The consumer, or why it couldn't start. `None` once the stream or the lease has ended.
+type State = Option<Result<ReadAhead, Error>>;
 
 pub(crate) struct Consumer {
     held: Arc<HeldLease>,
-    requests: mpsc::Sender<oneshot::Sender<Next>>,
+    state: Arc<Mutex<State>>,
 }
 
 impl Consumer {
-    /// Starts the task, which reports any failure to subscribe in its first reply.
-    pub(crate) fn start(
+    /// Subscribes in the background. The first `next` reports any failure.
+    pub(crate) async fn start(
         held: Arc<HeldLease>,
         topic: Topic,
         save_every: Duration,
         closed: CancellationToken,
     ) -> Self {
-        let (requests, received) = mpsc::channel(1);
-        let serve =
-            closed.run_until_cancelled_owned(serve(held.clone(), topic, save_every, received));
-        tokio::spawn(held.ended.clone().run_until_cancelled_owned(serve));
-        Self { held, requests }
+        let state = Arc::new(Mutex::new(None));
+        let opening = state.clone().lock_owned().await;
+        tokio::spawn(keep_open(held.clone(), topic, save_every, closed, opening));
+        Self { held, state }
     }
 
-    /// Marks the previous item as handled, and returns the next item, or `None` at the end.
-    pub(crate) async fn next(&self) -> Next {
-        let (reply, next) = oneshot::channel();
-        // If the task has ended, this drops `reply`.
-        self.requests.send(reply).await.ok();
-        next.await.unwrap_or_else(|_| self.held.lease().map(|_| None))
+    /// Calls [`ReadAhead::fetch`] for a host that has `unread` items in its buffer.
+    pub(crate) async fn next(&self, unread: usize) -> Result<Option<Vec<Incoming<Bytes>>>, Error> {
+        let fetch = async {
+            let mut state = self.state.lock().await;
+            let Some(opened) = &mut *state else { return Ok(None) };
+            let consumer = opened.as_mut().map_err(|error| error.clone())?;
+            // Otherwise, a message that the host has never started could count as handled.
+            if consumer.unread() != unread {
+                return Err(Error::new(Kind::Invalid, OUT_OF_STEP));
+            }
+            // The node doesn't know when the host stops a service, and that must not skip the save.
+            let stop = async { drop(self.held.until_drain(pending::<()>()).await) };
+            Ok(Box::pin(consumer.fetch(shard(&*self.held.guard()?)?, stop)).await?)
+        };
+        self.held.while_held(fetch).await?
+    }
+
+    /// Calls [`ReadAhead::advance`] on the host's thread.
+    pub(crate) fn advance(&self, unread: usize) -> Result<bool, Error> {
+        let guard = self.held.guard()?;
+        Ok(match self.state.try_lock().as_deref_mut() {
+            Ok(Some(Ok(consumer))) => {
+                consumer.unread() == unread && consumer.advance(shard(&guard)?)
+            }
+            _ => false,
+        })
     }
 }
 
-async fn serve(
+/// Opens the consumer, and drops it with the stream or the lease, even if the host never closes the
+/// stream. That saves a deferred position, and counts a failure of the current message.
+async fn keep_open(
     held: Arc<HeldLease>,
     topic: Topic,
     save_every: Duration,
-    mut requests: mpsc::Receiver<oneshot::Sender<Next>>,
+    closed: CancellationToken,
+    mut opening: OwnedMutexGuard<State>,
 ) {
+    let state = OwnedMutexGuard::mutex(&opening).clone();
+    // The shard isn't released, nor its work restarted, until the consumer has been dropped.
     let guard = held.guard();
-    let mut consumer = match guard.as_deref() {
-        Ok(Guard::Shard(shard)) => {
-            let consumer = consume_with_json_checkpoint(shard, &topic).await;
-            consumer.map(|it| it.save_every(save_every)).map_err(Error::from)
-        }
-        Ok(_) => Err(requires("a shard")),
-        Err(error) => Err(error.clone()),
+    let open = async {
+        let guard = guard.as_deref().map_err(Error::clone)?;
+        Ok(ReadAhead::open(shard(guard)?, &topic, save_every).await?)
     };
-    while let Some(reply) = requests.recv().await {
-        let next = match &mut consumer {
-            Ok(consumer) => advance(&held, consumer).await,
-            Err(error) => Err(error.clone()),
-        };
-        reply.send(held.lease().and(next)).ok();
-    }
+    let serve = async move {
+        *opening = Some(open.await);
+        drop(opening);
+        pending::<()>().await;
+    };
+    held.ended.run_until_cancelled(closed.run_until_cancelled(serve)).await;
+    state.lock().await.take();
 }
 
-async fn advance(held: &HeldLease, consumer: &mut TopicConsumer<'_, Bytes>) -> Next {
-    // The node doesn't know when the host stops a service, and that must not skip the save.
-    let stop = async { drop(held.until_drain(pending::<()>()).await) };
-    Ok(Box::pin(next_until(consumer, stop)).await?)
+fn shard(guard: &Guard) -> Result<&OwnedShard, Error> {
+    match guard {
+        Guard::Shard(shard) => Ok(shard),
+        _ => Err(requires("a shard")),
+    }
 }

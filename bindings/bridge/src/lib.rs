@@ -36,6 +36,7 @@ mod settings;
 mod sqlite_locks;
 mod streams;
 mod table;
+mod time_slice;
 mod watchdog;
 
 pub use bridge::Bridge;

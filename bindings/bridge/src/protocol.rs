@@ -77,12 +77,15 @@ pub(crate) enum Operation {
     },
     /// Opens a stream with the same handle as the operation. `cancel` closes it.
     Open(Source),
-    /// Returns a stream's next items, or an empty list at its end. Canceling this can lose items
-    /// that are already queued, so keep it pending if its caller gives up.
+    /// Returns the items to add to the host's buffer, or null at the stream's end. Canceling this can
+    /// lose items that are already queued, so keep it pending if its caller gives up.
     Next {
         stream: Handle,
-        /// Returns one item at a time, and ends the stream when this lease's work should drain.
+        /// Ends the stream when this lease's work should drain. The host must then call
+        /// `Bridge::advance` before it starts each item.
         lease: Option<Handle>,
+        /// How many items are still in the buffer. Unless that is zero, no more are returned.
+        unread: usize,
     },
 }
 
@@ -372,7 +375,8 @@ pub(crate) enum Source {
         others_only: Option<bool>,
         capacity: Option<u32>,
     },
-    /// Messages and gaps after a shard's checkpoint. Each `next` marks the previous item as handled.
+    /// Messages and gaps after a shard's checkpoint. Both `next` and `Bridge::advance` mark the
+    /// last started item as handled.
     Consumer { lease: Handle, topic: String, save_every: Option<Seconds> },
     /// The member list, now and after each change.
     Members,

@@ -51,6 +51,10 @@ impl Registry {
         others
     }
 
+    pub(crate) fn contains(&self, id: Handle) -> bool {
+        self.services.get(id).is_some()
+    }
+
     pub(crate) fn remove(&self, id: Handle) {
         if let Some(service) = self.services.remove(id) {
             service.ended.cancel();

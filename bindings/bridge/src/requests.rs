@@ -33,6 +33,16 @@ pub(crate) fn start(
     let id = new_handle();
     let canceled = CancellationToken::new();
     session.operations.insert(id, canceled.clone());
+    // On the host's thread, these two happen in the order of its requests.
+    match operation {
+        Operation::Close | Operation::StopServices { .. } => session.stops.add(),
+        Operation::Next { stream, lease: Some(_), .. } => {
+            if let Some(stream) = session.streams.get(stream) {
+                stream.slice.renew(&session.stops);
+            }
+        }
+        _ => {}
+    }
     // A service stops itself.
     let is_droppable = !matches!(operation, Operation::Serve(_));
     session.clone().spawn(async move {
@@ -120,17 +130,16 @@ async fn run(
             let stream = Box::pin(Stream::open(&node, &session.leases, source)).await?;
             session.streams.insert(id, Arc::new(stream)).into()
         }
-        Operation::Next { stream, lease } => match session.streams.get(stream) {
-            Some(stream) => {
-                let batch = match lease {
-                    Some(lease) => stream.next_under(&*session.leases.get(lease)?).await?,
-                    None => stream.next().await?,
-                };
-                let (items, payloads) = batch.into_iter().unzip();
-                return Ok((Value::Array(items), payloads));
+        Operation::Next { stream, lease, unread } => {
+            if let Some(stream) = session.streams.get(stream) {
+                let held = lease.map(|lease| session.leases.get(lease)).transpose()?;
+                if let Some(batch) = stream.next(held.as_deref(), unread).await? {
+                    let (items, payloads) = batch.into_iter().unzip();
+                    return Ok((Value::Array(items), payloads));
+                }
             }
-            None => json!([]),
-        },
+            Value::Null
+        }
     };
     Ok((value, Vec::new()))
 }
@@ -215,6 +224,9 @@ fn render_metrics(session: &Session) -> Result<String, Error> {
 }
 
 fn cancel(session: Arc<Session>, id: Handle) {
+    if session.services.contains(id) {
+        session.stops.add();
+    }
     // On the node's thread, this can't race with the operation's completion.
     session.clone().spawn(async move {
         if let Some(operation) = session.operations.remove(id) {

@@ -16,6 +16,7 @@ use crate::metrics::Metrics;
 use crate::registry::Registry;
 use crate::streams::Stream;
 use crate::table::{Table, lock};
+use crate::time_slice::Stops;
 use crate::watchdog::Watchdog;
 
 pub(crate) struct Session {
@@ -33,6 +34,7 @@ pub(crate) struct Session {
     pub(crate) metrics: OnceLock<Metrics>,
     pub(crate) operations: Table<CancellationToken>,
     pub(crate) streams: Table<Arc<Stream>>,
+    pub(crate) stops: Stops,
 }
 
 impl Session {
@@ -51,6 +53,7 @@ impl Session {
             metrics: OnceLock::new(),
             operations: Table::default(),
             streams: Table::default(),
+            stops: Stops::default(),
         }
     }
 

@@ -14,6 +14,7 @@ use crate::error::{Error, Kind};
 use crate::json;
 use crate::leases::{HeldLease, Leases};
 use crate::protocol::{Source, StartAt};
+use crate::time_slice::{Stops, TimeSlice};
 
 const MAX_BATCH: usize = 128;
 /// How many of a list's topics to subscribe to at once. Each has its own timeout, which a long list
@@ -27,12 +28,13 @@ type Item = (Value, Bytes);
 
 pub(crate) struct Stream {
     reader: Reader,
+    pub(crate) slice: TimeSlice,
     pub(crate) closed: CancellationToken,
 }
 
 enum Reader {
     Items(Mutex<Fuse<BoxStream<'static, Item>>>),
-    /// Yields one item at a time, and ends with its own lease.
+    /// Ends with its own lease.
     Consumer(Consumer),
 }
 
@@ -70,8 +72,8 @@ impl Stream {
                 let save_every = save_every.map(Into::into).unwrap_or_default();
                 let shard = leases.get(lease)?;
                 let consumer =
-                    Consumer::start(shard, Topic::named(topic), save_every, closed.clone());
-                return Ok(Self { reader: Reader::Consumer(consumer), closed });
+                    Consumer::start(shard, Topic::named(topic), save_every, closed.clone()).await;
+                return Ok(Self::new(Reader::Consumer(consumer), closed));
             }
             Source::Members => members(node),
             Source::Leader { name, initial, voters, ttl } => {
@@ -86,35 +88,58 @@ impl Stream {
                 vacancy.chain(terms(node, config)).boxed()
             }
         };
-        Ok(Self { reader: Reader::Items(Mutex::new(items.fuse())), closed })
+        Ok(Self::new(Reader::Items(Mutex::new(items.fuse())), closed))
     }
 
-    /// Returns the next items, or none if the stream has ended.
-    pub(crate) async fn next(&self) -> Result<Vec<Item>, Error> {
-        self.take(MAX_BATCH).await
+    fn new(reader: Reader, closed: CancellationToken) -> Self {
+        Self { reader, slice: TimeSlice::default(), closed }
     }
 
-    /// Returns the next item, or none if the stream has ended or the lease's work should drain.
-    ///
-    /// A batch would delay a handoff until the host had worked through it, and would keep an event
-    /// loop from handling SIGTERM meanwhile.
-    pub(crate) async fn next_under(&self, lease: &HeldLease) -> Result<Vec<Item>, Error> {
-        match self.reader {
-            Reader::Items(_) => lease.until_drain(self.take(1)).await?.unwrap_or(Ok(Vec::new())),
-            // It must save its position even during a drain.
-            Reader::Consumer(_) => self.take(1).await,
+    /// Returns the items to add to the host's `unread` ones, or `None` if the stream has ended or the
+    /// lease's work should drain.
+    pub(crate) async fn next(
+        &self,
+        lease: Option<&HeldLease>,
+        unread: usize,
+    ) -> Result<Option<Vec<Item>>, Error> {
+        let batch = self.closed.run_until_cancelled(self.read(unread));
+        let batch = match (&self.reader, lease) {
+            (Reader::Items(_), Some(lease)) => lease.until_drain(batch).await?.flatten(),
+            // A consumer must save its position even during a drain.
+            _ => batch.await,
+        };
+        batch.unwrap_or(Ok(None))
+    }
+
+    /// Returns whether the host may start its next item under a lease that has just been checked.
+    pub(crate) fn advance(
+        &self,
+        lease: &HeldLease,
+        unread: usize,
+        stops: &Stops,
+    ) -> Result<bool, Error> {
+        lease.mark_watched();
+        if !self.slice.allows_item(stops) || lease.is_draining() {
+            return Ok(false);
+        }
+        lease.view.progress();
+        match &self.reader {
+            Reader::Items(_) => Ok(true),
+            Reader::Consumer(consumer) => consumer.advance(unread),
         }
     }
 
-    async fn take(&self, limit: usize) -> Result<Vec<Item>, Error> {
-        let items = match &self.reader {
-            Reader::Items(items) => items,
-            Reader::Consumer(consumer) => {
-                return Ok(consumer.next().await?.into_iter().map(json::incoming).collect());
+    async fn read(&self, unread: usize) -> Result<Option<Vec<Item>>, Error> {
+        Ok(match &self.reader {
+            Reader::Items(_) if unread > 0 => Some(Vec::new()),
+            Reader::Items(items) => {
+                items.lock().await.by_ref().ready_chunks(MAX_BATCH).next().await
             }
-        };
-        let batch = async { items.lock().await.by_ref().ready_chunks(limit).next().await };
-        Ok(self.closed.run_until_cancelled(batch).await.flatten().unwrap_or_default())
+            Reader::Consumer(consumer) => {
+                let batch = Box::pin(consumer.next(unread)).await?;
+                batch.map(|batch| batch.into_iter().map(json::incoming).collect())
+            }
+        })
     }
 }
 

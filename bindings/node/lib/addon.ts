@@ -6,6 +6,7 @@ export interface NativeBridge {
   start(operation: string, payload?: Uint8Array): number
   call(call: string): string
   token(lease: number): number
+  advance(stream: number, lease: number, unread: number): boolean
   takeEvents(): { json: string; payloads: Buffer[] }[]
   unref(): void
   stop(): void

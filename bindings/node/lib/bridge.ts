@@ -90,6 +90,11 @@ export class Bridge {
     return translate(() => this.#native.token(lease))
   }
 
+  /** Returns whether the first of a stream's `unread` items may start. If so, it must start. */
+  advance(stream: number, lease: number, unread: number): boolean {
+    return translate(() => this.#native.advance(stream, lease, unread))
+  }
+
   /** Registers a lease. The thread won't stop, which would release it, before `untrack`. */
   track(lease: number, onLost: (error: Error) => void): void {
     this.#leases.set(lease, onLost)

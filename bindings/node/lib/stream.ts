@@ -12,7 +12,6 @@ interface Holder {
   readonly bridge: Bridge
   readonly handle: number
   readonly signal: AbortSignal
-  readonly draining: boolean
   readonly isReleased: boolean
   check(): void
 }
@@ -81,18 +80,16 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
       const stale = callbacks.find(it => it.isStale)
       if (stale) {
         await this.#holdBack(stale)
-      } else if (this.#items.length === 0) {
+      } else if (!this.#fetching && this.#items.length > 0 && this.#advance()) {
+        return { done: false, value: this.#items.shift() as T }
+      } else {
         const fetching = (this.#fetching ??= this.#fetch())
         await (callbacks.length > 0 ? Callback.race(callbacks, fetching) : fetching)
-      } else break
+      }
     }
     this.#signal?.throwIfAborted()
-    // The lease can end while an item is queued.
     this.#lease?.check()
-    // The stream may have fetched a batch before it was tied.
-    if (this.#items.length > 0 && this.#lease?.draining) this.close()
-    if (this.#isClosed) return { done: true, value: undefined }
-    return { done: false, value: this.#items.shift() as T }
+    return { done: true, value: undefined }
   }
 
   /** Ends the stream, and discards any unread items. */
@@ -122,6 +119,22 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
     await this.return()
   }
 
+  /** Asks the lease whether the next item may start. A consumer then counts it as current. */
+  #advance(): boolean {
+    // An earlier abort listener can read before ours has closed the stream.
+    this.#signal?.throwIfAborted()
+    if (!this.#lease) return true
+    try {
+      if (this.#lease.isReleased) this.#lease.check()
+      return this.#bridge.advance(this.#id as number, this.#lease.handle, this.#items.length)
+    } catch (error) {
+      this.close()
+      // This records that the work has seen the loss.
+      this.#lease.check()
+      throw error
+    }
+  }
+
   async #holdBack(stale: Callback): Promise<void> {
     if (!this.#closed) {
       this.#closed = new Promise(resolve => (this.#onClosed = resolve))
@@ -133,8 +146,9 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
   async #fetch(): Promise<void> {
     try {
       await this.#opened
-      this.#items = await this.#nextBatch()
-      if (this.#items.length === 0) this.close()
+      const batch = await this.#nextBatch()
+      if (!batch) this.close()
+      else if (!this.#isClosed) this.#items.push(...batch)
     } catch (error) {
       this.close()
       if (!(error instanceof ClosedError)) throw error
@@ -143,11 +157,12 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
     }
   }
 
-  #nextBatch(): Promise<T[]> {
+  /** Resolves to `null` at the end of the stream. */
+  #nextBatch(): Promise<T[] | null> {
     return new Promise((resolve, reject) => {
       const decode = (items: unknown, payloads: Buffer[]) =>
-        resolve(payloads.map((payload, i) => this.#decode((items as unknown[])[i], payload)))
-      const next = { stream: this.#id, lease: this.#lease?.handle }
+        resolve(Array.isArray(items) ? payloads.map((it, i) => this.#decode(items[i], it)) : null)
+      const next = { stream: this.#id, lease: this.#lease?.handle, unread: this.#items.length }
       this.#bridge.start({ next }, { resolve: decode, reject })
     })
   }

@@ -83,6 +83,13 @@ impl Bridge {
         Ok(token.cast_signed())
     }
 
+    /// Returns whether the next buffered item of a stream may start under a lease.
+    #[napi(catch_unwind)]
+    pub fn advance(&self, stream: i64, lease: i64, unread: u32) -> Result<bool> {
+        let (stream, lease) = (stream.cast_unsigned(), lease.cast_unsigned());
+        self.inner.advance(stream, lease, unread as usize).map_err(to_js)
+    }
+
     /// Returns the queued events, and resets the stall timer.
     #[napi(catch_unwind)]
     pub fn take_events(&self) -> Result<Vec<Event>> {

@@ -107,6 +107,11 @@ impl Bridge {
         self.shared.bridge.token(lease).map_err(raise)
     }
 
+    /// Returns whether the next buffered item of a stream may start under a lease.
+    fn advance(&self, stream: Handle, lease: Handle, unread: usize) -> PyResult<bool> {
+        self.shared.bridge.advance(stream, lease, unread).map_err(raise)
+    }
+
     /// Returns the queued events. A forked child must not call this, because it would consume the
     /// parent's wakeup.
     fn take_events<'py>(&self, py: Python<'py>) -> PyResult<Vec<PyEvent<'py>>> {

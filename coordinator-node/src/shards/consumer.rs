@@ -5,12 +5,11 @@ mod lag;
 mod loss;
 mod mark;
 mod position;
+mod read_ahead;
 mod source;
 
 use std::fmt;
-use std::future::pending;
 use std::num::NonZeroU16;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +29,7 @@ use crate::runtime::portable::sleep;
 use crate::telemetry;
 use consumed_topic::ConsumedTopic;
 use position::{Format, Position};
+pub use read_ahead::ReadAhead;
 use source::{Item, Reader, Source};
 
 /// Reads a durable topic and saves its own position, created by [`OwnedShard::consume`] or
@@ -114,23 +114,6 @@ impl OwnedShard {
     }
 }
 
-/// Like [`OwnedShard::consume`], but saves each cursor as a JSON string, as Python and Node expect.
-/// The built-in buses' cursors need no escaping.
-pub async fn consume_with_json_checkpoint<'a, T: Payload>(
-    shard: &'a OwnedShard,
-    topic: &Topic<T>,
-) -> Result<TopicConsumer<'a, T>, ConsumeError> {
-    TopicConsumer::open(shard, Source::Whole(topic), Format::JsonString).await
-}
-
-/// Like [`TopicConsumer::next`], but also treats the completion of `stop` as a request to drain.
-pub async fn next_until<T: Payload>(
-    consumer: &mut TopicConsumer<'_, T>,
-    stop: impl Future<Output = ()>,
-) -> Result<Option<Incoming<T>>, ConsumeError> {
-    consumer.next_until(stop).await
-}
-
 impl<'a, T: Payload> TopicConsumer<'a, T> {
     async fn open(
         shard: &'a OwnedShard,
@@ -210,14 +193,6 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
     /// Returns [`ConsumeError::Lost`] if this member no longer owns the shard. While the store is
     /// unavailable, this delivers nothing and retries the save, as [`OwnedShard::save`] does.
     pub async fn next(&mut self) -> Result<Option<Incoming<T>>, ConsumeError> {
-        self.next_until(pending()).await
-    }
-
-    async fn next_until(
-        &mut self,
-        stop: impl Future<Output = ()>,
-    ) -> Result<Option<Incoming<T>>, ConsumeError> {
-        let mut stop = pin!(stop);
         let incoming = loop {
             self.position.finish(self.shard).await?;
             self.position.awaiting(self.shard);
@@ -227,14 +202,7 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
                     None => self.reader.next().await,
                 }
             };
-            let read = async {
-                tokio::select! {
-                    biased;
-                    () = &mut stop => None,
-                    item = item => item,
-                }
-            };
-            match self.shard.until_drain(read).await.flatten() {
+            match self.shard.until_drain(item).await.flatten() {
                 Some(Item::Incoming(incoming)) => break incoming,
                 Some(Item::Progress(cursor)) => self.position.advance(cursor),
                 None => {
@@ -251,27 +219,7 @@ impl<'a, T: Payload> TopicConsumer<'a, T> {
                 }
             }
         };
-        let shard = self.shard.id();
-        let keyspace = &self.shard.lease.served.keyspace;
-        let cursor = match &incoming {
-            Incoming::Message(message) => message.cursor.clone(),
-            Incoming::Malformed(bad) => {
-                warn!(%keyspace, %shard, cursor = bad.cursor.as_ref().map(Cursor::as_str),
-                    error = %bad.error, "topic consumer cannot decode a message");
-                bad.cursor.clone()
-            }
-            // The end of a gap's range isn't safe to save, because messages can remain below it (U14).
-            Incoming::Gap(gap) => {
-                warn!(%keyspace, %shard, cause = %gap.cause, missing = gap.missing,
-                    "topic consumer may have missed messages");
-                if gap.cause == GapCause::LogReset
-                    && let Some(consumed) = self.shard.lease.consumed_topic()
-                {
-                    mark::restore(&self.shard.lease, consumed.topic.clone());
-                }
-                None
-            }
-        };
+        let cursor = note_arrival(self.shard, &incoming);
         self.position.delivered(self.shard, cursor);
         Ok(Some(incoming))
     }
@@ -294,6 +242,31 @@ impl<T> fmt::Debug for TopicConsumer<'_, T> {
             .field("subscription", &self.reader)
             .field("position", &self.position)
             .finish_non_exhaustive()
+    }
+}
+
+/// Reports an item that isn't an ordinary message. Returns the cursor to save once it is handled.
+fn note_arrival<T>(owned: &OwnedShard, incoming: &Incoming<T>) -> Option<Cursor> {
+    let shard = owned.id();
+    let keyspace = &owned.lease.served.keyspace;
+    match incoming {
+        Incoming::Message(message) => message.cursor.clone(),
+        Incoming::Malformed(bad) => {
+            warn!(%keyspace, %shard, cursor = bad.cursor.as_ref().map(Cursor::as_str),
+                error = %bad.error, "topic consumer cannot decode a message");
+            bad.cursor.clone()
+        }
+        // The end of a gap's range isn't safe to save, because messages can remain below it (U14).
+        Incoming::Gap(gap) => {
+            warn!(%keyspace, %shard, cause = %gap.cause, missing = gap.missing,
+                "topic consumer may have missed messages");
+            if gap.cause == GapCause::LogReset
+                && let Some(consumed) = owned.lease.consumed_topic()
+            {
+                mark::restore(&owned.lease, consumed.topic.clone());
+            }
+            None
+        }
     }
 }
 

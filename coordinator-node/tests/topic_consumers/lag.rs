@@ -13,7 +13,7 @@ use crate::support::{node, pass};
 /// Asserts the gauge, which is updated every second. A snapshot resets it, so a value that isn't
 /// zero can only be read once.
 #[track_caller]
-fn assert_lag(snapshotter: &Snapshotter, seconds: f64) {
+pub(super) fn assert_lag(snapshotter: &Snapshotter, seconds: f64) {
     let mut metrics = snapshotter.snapshot().into_vec().into_iter();
     let found = metrics.find(|(key, ..)| key.key().name() == "coordinator_topic_lag_seconds");
     let Some((key, .., DebugValue::Gauge(lag))) = found else { panic!("no gauge") };

@@ -19,7 +19,7 @@ async fn consume(shard: &OwnedShard, interval: Duration) -> TopicConsumer<'_, St
 }
 
 /// Reads the checkpoint without the shard, whose `load` would save it first.
-async fn stored(store: &MemoryStore) -> Option<String> {
+pub(super) async fn stored(store: &MemoryStore) -> Option<String> {
     let checkpoints = store.connect("observer").checkpoints.unwrap();
     let (group, keyspace) = (Group::new("test"), Keyspace::new("shipping"));
     let stored = checkpoints.peek(&group, &keyspace, ShardId::new(0)).await.unwrap();

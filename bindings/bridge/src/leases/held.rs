@@ -318,7 +318,7 @@ impl HeldLease {
         lock(&self.guard).clone().ok_or_else(Error::released)
     }
 
-    async fn while_held<T>(&self, future: impl Future<Output = T>) -> Result<T, Error> {
+    pub(crate) async fn while_held<T>(&self, future: impl Future<Output = T>) -> Result<T, Error> {
         let output = self.ended.run_until_cancelled(future).await;
         self.lease()?;
         output.ok_or_else(Error::released)

@@ -42,6 +42,11 @@ impl DeferredSave {
         self.save_if(lease, |_| true).await
     }
 
+    /// Returns whether there is a position whose interval has ended.
+    pub(in crate::shards) fn is_due(&self, lease: &ShardLease) -> bool {
+        self.state.lock().unsaved.as_ref().is_some_and(|it| it.due <= lease.served.context.now())
+    }
+
     /// Saves the position if its interval has ended. Cancel safe.
     pub(in crate::shards) async fn flush_if_due(
         &self,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coordinator_core::__private::excerpt;
 use coordinator_core::{Cursor, Keyspace, Start};
+use futures_util::FutureExt as _;
 use tracing::warn;
 
 use super::consumed_topic::ConsumedTopic;
@@ -150,12 +151,7 @@ impl Position {
         if let Some(cursor) = &cursor {
             let text = self.format.write(cursor);
             self.current = Current::Saving(cursor.clone());
-            // A loss is only settled by a stored position (U32), and the logged command that skips
-            // this message is only refused once the position has moved (U33).
-            if self.interval.is_zero()
-                || self.loss.is_some()
-                || self.consumed.failures() >= REPEATED
-            {
+            if self.must_save_now() {
                 shard.save(&text).await?;
             } else {
                 let deferred = &self.consumed.deferred;
@@ -174,6 +170,20 @@ impl Position {
         self.consumed.handled(cursor.as_ref());
         self.current = Current::Done;
         Ok(())
+    }
+
+    /// Like [`Self::finish`], but returns `false` instead of waiting for a save.
+    pub(super) fn try_finish(&mut self, shard: &OwnedShard) -> bool {
+        // Check first, because an abandoned save would be made twice.
+        !self.must_save_now()
+            && !self.consumed.deferred.is_due(&shard.lease)
+            && matches!(self.finish(shard).now_or_never(), Some(Ok(())))
+    }
+
+    /// A loss is only settled by a stored position (U32), and the logged command that skips a message
+    /// is only refused once the position has moved (U33).
+    fn must_save_now(&self) -> bool {
+        self.interval.is_zero() || self.loss.is_some() || self.consumed.failures() >= REPEATED
     }
 
     /// Saves the cursor of the last finished item now, if it was deferred. Cancel safe.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
-from contextlib import suppress
 from typing import Any, Generic
 
 from .._core.errors import Closed, LeaseLost
@@ -37,18 +36,23 @@ class Stream(BaseStream[LoopSession, T]):
 
     async def __anext__(self) -> T:
         try:
-            if not self._items:
-                self._session.check_loop()
-                with suppress(Closed):
-                    while operation := self._fill():
-                        await self._session.wait(operation)
-            self._check_lease()
+            if self._reading or not self._items or self._advance():
+                await self._wait_for_item()
         except LeaseLost:
             self.close()
             raise
         if not self._items:
             raise StopAsyncIteration
         return self._items.popleft()
+
+    async def _wait_for_item(self) -> None:
+        self._session.check_loop()
+        try:
+            while operation := self._fill() or self._advance():
+                await self._session.wait(operation)
+        except Closed:
+            self.close()
+            self._advance()  # A loss takes precedence.
 
 
 class Reopening(Generic[T]):

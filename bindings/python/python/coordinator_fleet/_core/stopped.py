@@ -39,9 +39,11 @@ class StoppedBridge:
             raise BridgeError(to_json(_RELEASED if "lease" in fields else CLOSED))
         return self._answers[name]
 
-    def token(self, _lease: int) -> NoReturn:
+    def token(self, *_: int) -> NoReturn:
         """Report that the lease has ended."""
         raise BridgeError(to_json(_RELEASED))
+
+    advance = token
 
     def take_events(self) -> list[tuple[str, list[bytes]]]:
         """Return no events."""

@@ -8,10 +8,11 @@ from collections.abc import Callable, Iterable
 from types import EllipsisType
 from typing import Any, Generic, TypeVar
 
+from .._native import BridgeError
 from .errors import Invalid
 from .lease import BaseLease, SessionT
 from .operation import Operation
-from .protocol import Fields, Voters, encode, encode_voters, to_json
+from .protocol import Fields, Voters, encode, encode_voters, to_json, translate
 from .values import Gap, Leader, Member, Message
 
 T = TypeVar("T")
@@ -50,23 +51,37 @@ class BaseStream(Generic[SessionT, T]):
             return self._opened
         if self._is_open and self._reading and self._reading.done:
             read, self._reading = self._reading, None
-            self._items.extend(map(self._convert, read.result(), read.payloads))
-            if not self._items:
+            if (items := read.result()) is None:
                 self.close()
-        if self._items or not self._is_open:
+            else:
+                self._items.extend(map(self._convert, items, read.payloads))
+        if not self._is_open:
+            self._items.clear()  # Another thread may have closed the stream while we added them.
             return None
-        if not self._reading:
-            lease = self._lease._handle if self._lease else None
-            self._reading = self._session.start(encode("next", stream=self._opened.id, lease=lease))
-        return self._reading
+        return self._reading or (None if self._items else self._read())
 
-    def _check_lease(self) -> None:
-        """Call this last before returning an item, since the lease can end while it is queued."""
-        if self._lease:
+    def _advance(self) -> Operation | None:
+        """Ask the lease whether the next item may start, or else return the operation to wait for.
+
+        If this returns `None`, return the item at once, because a consumer counts it as current.
+        """
+        if not self._lease:
+            return None
+        if not (unread := len(self._items)):
             self._lease.check()
-            # The stream may have fetched a batch before it was tied.
-            if self._items and self._lease.draining:
-                self.close()
+            return None
+        try:
+            if self._session.bridge.advance(self._opened.id, self._lease._handle, unread):
+                return None
+        except BridgeError as error:
+            raise translate(error) from None
+        return self._read()
+
+    def _read(self) -> Operation:
+        lease = self._lease._handle if self._lease else None
+        request = encode("next", stream=self._opened.id, lease=lease, unread=len(self._items))
+        self._reading = self._session.start(request)
+        return self._reading
 
 
 def tie(stream: BaseStream[SessionT, T], lease: BaseLease[SessionT]) -> None:

@@ -19,12 +19,13 @@ def enter(lease: BaseLease[Any]) -> None:
     _entered.set((*leases(), lease))
 
 
-def leases() -> list[BaseLease[Any]]:
+def leases(besides: BaseLease[Any] | None = None) -> list[BaseLease[Any]]:
     """Return the leases of the callback and the `with` blocks that this thread is in."""
     return [
         lease
         for lease in _entered.get()
-        if lease._handle in lease._session.leases
+        if lease is not besides
+        and lease._handle in lease._session.leases
         and lease._owner is current_thread()
         and not lease._session.is_inherited
     ]

@@ -49,22 +49,32 @@ class Stream(BaseStream["ThreadSession", T]):
     def get(self, timeout: Duration | None = None) -> T:
         """Return the next item. Raises `Timeout` if none arrives, or `Closed` at the end."""
         self._session.check_process()
-        held = _enclosing.leases()
         try:
-            while (operation := self._fill()) and not _enclosing.find_loss(held):
-                with self._session.inactive(self._lease) if self._lease else nullcontext():
-                    self._session.wait_for_any([operation, *(it._lost for it in held)], timeout)
-            self._check_lease()
+            loss = self._wait_for_item(timeout)
         except LeaseLost:
             self.close()
             raise
-        if self._is_open and (loss := _enclosing.find_loss(held)):
+        if loss:
             self._session.pause(_LOSS_DELAY, timeout)
             raise loss
         try:
             return self._items.popleft()
         except IndexError:
             raise Closed("the stream is closed") from None
+
+    def _wait_for_item(self, timeout: Duration | None) -> LeaseLost | None:
+        """Raise if the stream's own lease is lost, and return the loss of an enclosing one."""
+        held = _enclosing.leases(besides=self._lease)
+        while True:
+            operation = self._fill()
+            if held and self._is_open and (loss := _enclosing.find_loss(held)):
+                if self._lease:
+                    self._lease.check()
+                return loss
+            if not (operation := operation or self._advance()):
+                return None
+            with self._session.inactive(self._lease) if self._lease else nullcontext():
+                self._session.wait_for_any([operation, *(it._lost for it in held)], timeout)
 
 
 class Reopening(Generic[T]):
