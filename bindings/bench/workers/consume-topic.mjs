@@ -14,9 +14,9 @@ async function time(messages) {
   }
 }
 
-function timeOnShard() {
+function timeOnShard(name) {
   return new Promise(resolve => {
-    node.shards(keyspace, { count: 1 }, async shard => {
+    node.shards(name, { count: 1 }, async shard => {
       const messages =
         mode === 'drain'
           ? shard.untilDrain(await subscribe())
@@ -27,6 +27,8 @@ function timeOnShard() {
   })
 }
 
-const elapsed = mode === 'plain' ? await time(await subscribe()) : await timeOnShard()
-console.log(elapsed / 1000)
+const read = async name => (mode === 'plain' ? time(await subscribe()) : timeOnShard(name))
+// Let the JIT compiler warm up.
+await read(`${keyspace}-first`)
+console.log((await read(keyspace)) / 1000)
 await node.close()
