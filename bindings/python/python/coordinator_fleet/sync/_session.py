@@ -13,7 +13,7 @@ from .._core.functions import check_work_has_run
 from .._core.lease import BaseLease
 from .._core.operation import Operation
 from .._core.protocol import Duration, Fields, decode, encode, translate
-from .._core.session import Callback, Service, Session, running_sessions
+from .._core.session import Callback, HeldLease, Service, Session, running_sessions
 from .._core.threads import close_idle_connections, closing_connections, spawn
 from .._native import Bridge, BridgeError
 from . import _enclosing, _host
@@ -35,6 +35,8 @@ class ThreadSession(Session):
         self._turns: dict[tuple[str, int], Turns] = {}
         self._active: dict[BaseLease[Any], Turns] = {}
         self._working: set[BaseLease[Any]] = set()
+        # The leases that aren't a service's, which can have thousands.
+        self._locks: dict[int, HeldLease] = {}
         self._listener: int | None = None
         super().__init__(options, credentials)
         try:
@@ -116,6 +118,17 @@ class ThreadSession(Session):
         _stop_services_at_exit()
         super().serve(service)
 
+    def admit(self, lease: HeldLease) -> None:
+        """Register a lease, and raise unless its work may start."""
+        if lease._owner:  # A service's work has no thread yet.
+            self._locks[lease._handle] = lease
+        super().admit(lease)
+
+    def forget(self, handle: int) -> None:
+        """Record that no code is running under a lease anymore."""
+        self._locks.pop(handle, None)
+        super().forget(handle)
+
     def call_work(self, service: Service, lease: BaseLease[Any]) -> Any:
         """Run a service's function inside the node's hook."""
         lease.check()
@@ -142,8 +155,8 @@ class ThreadSession(Session):
     def _can_pause(self, lease: BaseLease[Any]) -> bool:
         # The active threads could all block on a lock or a row that this one holds.
         thread = threading.current_thread()
-        held = [it for it in self.leases.copy().values() if it._owner is thread]
-        return held == [lease] and close_idle_connections()
+        has_lock = any(it._owner is thread for it in self._locks.copy().values())
+        return lease._owner is thread and not has_lock and close_idle_connections()
 
     def _listen(self) -> None:
         self._listener = threading.get_ident()
