@@ -79,6 +79,17 @@ for (const loop of Object.keys(LOOPS)) {
     assert.deepEqual(seen, numbers(2))
   })
 
+  test(`a loss that the event loop has not seen starts no other message of ${loop}`, async t => {
+    const node = await withBacklog(t)
+    const { seen, ended } = read(node, loop, (number, service, shard) => {
+      if (number !== 2) return
+      void service.stop()
+      while (shard.trustLeft > 0);
+    })
+    await assert.rejects(ended, LOST)
+    assert.deepEqual(seen, numbers(2))
+  })
+
   test(`a handler of ${loop} that never awaits does not delay SIGTERM`, async t => {
     const node = await withBacklog(t)
     const { seen, ended } = read(node, loop, (number, service) => {
