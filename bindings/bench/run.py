@@ -85,7 +85,7 @@ GROUPS: dict[str, tuple[Callable[[int], None], int]] = {
     "handoffs": (handoffs, 3),
     "failover": (clean_failover, 11),
     "kill": (crash_failover, 5),
-    "consume": (topic_backlog, 5),
+    "consume": (topic_backlog, 3),
     "import": (imports, 11),
     "messages": (message_rates, 3),
     "quiet-messages": (quiet_messages, 1),
