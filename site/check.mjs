@@ -13,7 +13,10 @@ import { chromium } from "playwright-core";
 
 const SCREENS = { desktop: { width: 1280, height: 900 }, phone: { width: 390, height: 844 } };
 
-/** Each task has a link on the front page, and a search, that lead to the heading of its answer. */
+/**
+ * Each task has a link on the front page, and a search, that lead to the heading of its answer.
+ * With `hasSteps`, the answer continues in that heading's subsections.
+ */
 const TASKS = [
   {
     link: "Elect a leader in FastAPI",
@@ -25,7 +28,8 @@ const TASKS = [
     link: "Run a crontab on several machines",
     search: "replace crontab",
     heading: "replacing-an-existing-crontab",
-    answer: /crontab/,
+    hasSteps: true,
+    answer: /crontab -l.*coordinator cron/s,
   },
   {
     link: "Choose a TTL",
@@ -129,19 +133,22 @@ async function follow(page, name) {
  *
  * @param {Page} page
  * @param {string} id
+ * @param {boolean} hasSteps Whether to include the subsections.
  */
-async function readSection(page, id) {
+async function readSection(page, id, hasSteps) {
   await page.waitForFunction((id) => {
     const top = document.getElementById(id)?.getBoundingClientRect().top;
     return top >= 0 && top < window.innerHeight;
   }, id);
-  return page.evaluate((id) => {
+  const read = ({ id, hasSteps }) => {
     let [text, element] = ["", document.getElementById(id)];
-    while ((element = element.nextElementSibling) && !/^H\d$/.test(element.tagName)) {
+    const end = new RegExp(`^H[1-${hasSteps ? element.tagName[1] : 6}]$`);
+    while ((element = element.nextElementSibling) && !end.test(element.tagName)) {
       text += element.innerText;
     }
     return text;
-  }, id);
+  };
+  return page.evaluate(read, { id, hasSteps });
 }
 
 /**
@@ -158,10 +165,10 @@ for (const screen of Object.keys(SCREENS)) {
   describe(screen, () => {
     visit(screen, "front page", assertFits);
 
-    for (const { link, search, heading, answer } of TASKS) {
+    for (const { link, search, heading, hasSteps = false, answer } of TASKS) {
       visit(screen, `${link} in one click`, async (page) => {
         await follow(page, link);
-        assert.match(await readSection(page, heading), answer);
+        assert.match(await readSection(page, heading, hasSteps), answer);
         await assertFits(page);
       });
 
@@ -171,7 +178,7 @@ for (const screen of Object.keys(SCREENS)) {
         const results = page.locator("#mdbook-searchresults > li:nth-child(-n + 5)");
         await page.getByText(`for '${search}'`).waitFor();
         await results.locator(`a[href$="#${heading}"]`).click();
-        assert.match(await readSection(page, heading), answer);
+        assert.match(await readSection(page, heading, hasSteps), answer);
       });
     }
 
@@ -188,10 +195,10 @@ for (const screen of Object.keys(SCREENS)) {
     });
 
     visit(screen, "the chosen language applies to every guide", async (page) => {
-      await follow(page, "elections and locks");
+      await follow(page, "Elections and locks");
       await page.getByRole("button", { name: "Python" }).first().click();
       await page.goBack();
-      await follow(page, "members and shards");
+      await follow(page, "shards and items");
       const example = await page.locator("main pre:visible").first().innerText();
       assert.match(example, /@node\.shards/);
       await assertFits(page);

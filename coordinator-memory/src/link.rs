@@ -144,7 +144,7 @@ impl Link {
     ///
     /// Wrap the code under test in this, as in `link.run(election.run(work))`, because an election's
     /// or a lock's callback runs in the task that awaits it. Tasks spawned by a node are paused
-    /// automatically, but tasks that `future` spawns are not. `docs/testing-your-code.md` in the
+    /// automatically, but tasks that `future` spawns are not. `docs/rust.md` in the
     /// repository has an example of a frozen leader.
     pub async fn run<F: Future>(&self, future: F) -> Option<F::Output> {
         let process = self.state.current();

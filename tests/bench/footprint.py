@@ -1,4 +1,4 @@
-"""Measures the figures in docs/dba.md.
+"""Measures the load of an idle fleet on its store, and the WAL that locks write.
 
 Usage, on Linux: python3 tests/bench/footprint.py idle|locks URL
 

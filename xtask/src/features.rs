@@ -79,7 +79,7 @@ pub(crate) fn start_a_project() -> Result<(), Error> {
     let lines =
         [WITHOUT_A_NETWORK_STORE[1], "cargo add tokio -F macros,test-util", "cargo add anyhow"];
     let project = Project::new(&root, &lines)?;
-    let guide = read(&root.join("docs/testing-your-code.md"))?;
+    let guide = read(&root.join("docs/rust.md"))?;
     let example = blocks(&guide, "rust").next().unwrap_or_default();
     project.write_main(&format!("{example}\n#[test]\nfn failover() {{ main().unwrap() }}"))?;
     process::run(&mut cargo(project.path(), "test"))

@@ -1,6 +1,6 @@
 //! `cargo xtask platforms`: checks other operating systems and processors.
 //!
-//! `docs/platforms.md` lists what each part covers.
+//! `TESTING.md` lists what each part covers.
 
 mod command;
 mod compile;

@@ -12,7 +12,7 @@ use crate::error::Error;
 const SUMMARY: &str = "docs/SUMMARY.md";
 const COMMAND_REFERENCE: &str = "reference/command.md";
 /// The end of the summary's entry that the command reference follows.
-const REFERENCES: &str = "(docs/reference.md)\n";
+const REFERENCES: &str = "(docs/url-parameters.md)\n";
 /// The chapter that contains every page that the summary doesn't list.
 const SOURCES: &str = "source/index.md";
 const SOURCES_TEXT: &str = "# Source files\n\n\

@@ -134,7 +134,7 @@ fn every_stop_timeout_outlasts_a_shutdown() {
     let timeout: i64 = value(&unit, "TimeoutStopSec=").parse().unwrap();
     assert!(timeout > seconds("--drain-timeout") + seconds("--kill-after"));
     for (file, setting) in [
-        ("docs/deployment.md", "--stop-timeout"),
+        ("docs/cli.md", "--stop-timeout"),
         ("examples/deploy/cron.yaml", "terminationGracePeriodSeconds:"),
     ] {
         assert!(read(file).contains(&format!("{setting} {timeout}")), "{file}");

@@ -58,7 +58,7 @@ impl Store {
             Self::Cluster => "Redis Cluster",
             Self::MySql => "MySQL",
             Self::Kubernetes => "Kubernetes",
-            Self::Memory => "[Memory](testing-your-code.md)",
+            Self::Memory => "[Memory](rust.md#testing)",
         }
     }
 

@@ -35,12 +35,12 @@ fn the_readme_repeats_the_headlines() -> TestResult {
 }
 
 #[test]
-fn the_capacity_page_rounds_the_measured_lock_rates() -> TestResult {
+fn the_capacity_table_rounds_the_measured_lock_rates() -> TestResult {
     let documents = documents()?;
     let measured = |heading, label| {
         figure(&table(&documents["BENCHMARKS.md"], heading)?, label, "Coordinator")
     };
-    let capacity = table(&documents["docs/capacity.md"], "# Capacity")?;
+    let capacity = table(&documents["docs/stores.md"], "## Capacity")?;
     for (store, rate) in [
         ("[Postgres]", measured("## Headlines", "Locks from 16 processes")?),
         ("[Redis]", measured("## Locks in a fleet", "Redis, 16 workers")?),

@@ -2,8 +2,7 @@
 
 use crate::documents::{TestResult, documents};
 
-const GUIDES: [&str; 7] =
-    ["elections-and-locks", "voting", "shards", "items", "schedules", "schedule-sets", "bus"];
+const GUIDES: [&str; 5] = ["elections-and-locks", "voting", "shards", "schedules", "bus"];
 const LANGUAGES: [&str; 3] = ["rust,no_run", "python", "js"];
 
 #[test]

@@ -8,7 +8,7 @@ use crate::documents::TestResult;
 
 #[test]
 fn the_deployment_page_matches_the_sample_files() -> TestResult {
-    let page = fs::read_to_string(root().join("docs/deployment.md"))?;
+    let page = fs::read_to_string(root().join("docs/cli.md"))?;
     for (language, path) in [
         ("ini", "examples/deploy/coordinator-cron.service"),
         ("dockerfile", "examples/deploy/Dockerfile"),
@@ -16,7 +16,7 @@ fn the_deployment_page_matches_the_sample_files() -> TestResult {
         let sample = fs::read_to_string(root().join(path))?;
         assert!(
             page.contains(&format!("```{language}\n{sample}```\n")),
-            "docs/deployment.md differs from {path}"
+            "docs/cli.md differs from {path}"
         );
     }
     Ok(())

@@ -9,7 +9,7 @@ use crate::documents::TestResult;
 
 #[test]
 fn the_tested_copies_match_the_manual() -> TestResult {
-    let page = fs::read_to_string(root().join("docs/schedule-sets.md"))?;
+    let page = fs::read_to_string(root().join("docs/schedules.md"))?;
     for file in ["reports.py", "reports.mjs"] {
         let copy = fs::read_to_string(root().join("bindings/apps/tenants").join(file))?;
         assert!(code(&page).contains(&code(&copy)), "{file} differs");
@@ -38,7 +38,7 @@ mod extended {
     use crate::documents::programs::{DEADLINE, IS_CHILD, Program};
 
     const TENANTS: usize = 150;
-    const RECIPE: &str = "documents::programs::generated::schedule_sets_0::runs";
+    const RECIPE: &str = "documents::programs::generated::schedules_1::runs";
 
     #[tokio::test]
     async fn tenants_that_are_due_together_all_succeed() -> TestResult {
