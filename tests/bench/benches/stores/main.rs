@@ -13,6 +13,8 @@ mod claimant;
 #[cfg(unix)]
 mod crowd;
 #[cfg(unix)]
+mod cycles;
+#[cfg(unix)]
 mod exec_shards;
 #[cfg(unix)]
 mod figure;
@@ -56,6 +58,8 @@ mod schedules;
 mod semaphore;
 #[cfg(unix)]
 mod sharded_topic;
+#[cfg(unix)]
+mod shared_locks;
 #[cfg(unix)]
 mod sqlite;
 #[cfg(unix)]

@@ -57,7 +57,11 @@ async fn advisory(effort: Effort) -> Result<Vec<Figure>> {
     let url = postgres.url();
     let ours = Tool::library("lock on Postgres", current_exe()?, clients::LOCK, &url);
     let peer = Tool::library("pg_advisory_lock", current_exe()?, clients::ADVISORY, &url);
-    compare(effort, ours, peer).await
+    let results = measure(effort, &[ours, peer]).await?;
+    Ok(results[0].figures(Some(&results[1]), |metric| match metric {
+        Metric::Handoffs => Target::AtLeast(600.0),
+        _ => Target::Nothing,
+    }))
 }
 
 async fn redlock(effort: Effort) -> Result<Vec<Figure>> {

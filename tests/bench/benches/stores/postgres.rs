@@ -2,6 +2,7 @@
 
 pub(crate) mod baseline;
 mod baseline_lock;
+mod connect;
 mod durable;
 mod event_table;
 mod failover;
@@ -26,7 +27,7 @@ use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill};
 pub(crate) use self::baseline_lock::BaselineLock;
 use crate::run::{Effort, Group};
 use crate::{
-    crowd, exec_shards, growth, idle_set, items, schedules, semaphore, sharded_topic,
+    crowd, exec_shards, growth, idle_set, items, schedules, semaphore, sharded_topic, shared_locks,
     topic_consumer,
 };
 
@@ -130,6 +131,10 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("exec/handoff", |bench| Box::pin(exec_shards::handoff(bench.effort, bench.namespace("exec")))),
     ("exec/idle", |bench| Box::pin(exec_shards::idle(bench.effort, bench.namespace("exec")))),
     ("semaphore", |bench| Box::pin(semaphore::measure(bench.effort, bench.namespace("semaphore")))),
+    ("shared-locks", |bench| {
+        Box::pin(shared_locks::measure(bench.effort, bench.namespace("shared_locks")))
+    }),
+    ("connect", |bench| Box::pin(connect::measure(bench))),
     ("idle-set", |bench| Box::pin(idle_set::measure(bench.namespace("idle_set")))),
     ("items", |bench| Box::pin(items::measure(bench.namespace("items")))),
     ("growth", |bench| Box::pin(growth::measure(bench.effort, bench.url(), backend_at))),

@@ -18,7 +18,7 @@ use coordinator_redis::{RedisBackend, RedisConfig};
 
 pub(crate) use self::baseline_lock::BaselineLock;
 use crate::run::{Effort, Group};
-use crate::{crowd, growth, idle_set, items, schedules, semaphore};
+use crate::{crowd, growth, idle_set, items, schedules, semaphore, shared_locks};
 
 /// State shared by all benchmarks.
 pub(crate) struct Bench {
@@ -80,6 +80,9 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("leader/killed", |bench| Box::pin(failover::killed(bench))),
     ("leader/resigned", |bench| Box::pin(failover::resigned(bench))),
     ("semaphore", |bench| Box::pin(semaphore::measure(bench.effort, bench.namespace("semaphore")))),
+    ("shared-locks", |bench| {
+        Box::pin(shared_locks::measure(bench.effort, bench.namespace("shared_locks")))
+    }),
     ("idle-set", |bench| Box::pin(idle_set::measure(bench.namespace("idle_set")))),
     ("items", |bench| Box::pin(items::measure(bench.namespace("items")))),
     ("growth", |bench| Box::pin(growth::measure(bench.effort, bench.url(), backend_at))),

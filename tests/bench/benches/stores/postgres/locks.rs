@@ -13,11 +13,10 @@ use tokio::time::timeout;
 use super::Bench;
 use super::baseline_lock::BaselineLock;
 use crate::claimant::Claimant;
+use crate::cycles::{ROUND, together};
 use crate::figure::{Figure, Target, Unit, median_secs};
-use crate::messages::rate;
 use crate::nodes::{TIMEOUT, shut_down};
 
-const ROUND: Duration = Duration::from_millis(700);
 /// The concurrency level of the distinct-locks benchmark. Coordinator uses tasks, and the baseline
 /// uses connections.
 const TASKS: usize = 64;
@@ -145,35 +144,6 @@ pub(super) async fn different(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     );
     let target = Target::RatioAtLeast(1.0);
     Ok(vec![Figure::paired(&label, Unit::PerSecond, &rounds, target)])
-}
-
-/// Repeatedly acquires and releases all locks concurrently for one round. Returns the total number
-/// of cycles per second.
-async fn together<L, F>(
-    locks: &[L],
-    once: impl Fn(L) -> F + Copy + Send + 'static,
-) -> anyhow::Result<f64>
-where
-    L: Clone + Send + Sync + 'static,
-    F: Future<Output = anyhow::Result<()>> + Send,
-{
-    let (began, mut running) = (Instant::now(), JoinSet::new());
-    for lock in locks {
-        let lock = lock.clone();
-        running.spawn(async move {
-            let mut count = 0_u64;
-            while began.elapsed() < ROUND {
-                once(lock.clone()).await?;
-                count += 1;
-            }
-            anyhow::Ok(count)
-        });
-    }
-    let mut count = 0;
-    while let Some(done) = running.join_next().await {
-        count += done??;
-    }
-    Ok(rate(count, began.elapsed()))
 }
 
 /// Measures the handoff time of a contended lock, from release to the next acquire.
