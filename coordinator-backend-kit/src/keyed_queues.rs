@@ -13,7 +13,7 @@ struct Queue {
 
 /// FIFO queues by name. A queue only exists while it has callers.
 #[derive(Debug)]
-pub struct KeyedQueues<K>(Mutex<BTreeMap<K, Queue>>);
+pub(crate) struct KeyedQueues<K>(Mutex<BTreeMap<K, Queue>>);
 
 impl<K> Default for KeyedQueues<K> {
     fn default() -> Self {
@@ -23,7 +23,7 @@ impl<K> Default for KeyedQueues<K> {
 
 impl<K: Ord + Clone> KeyedQueues<K> {
     /// Runs `call` once every earlier call with this name has finished or been canceled.
-    pub async fn run<T>(&self, name: K, call: impl Future<Output = T>) -> T {
+    pub(crate) async fn run<T>(&self, name: K, call: impl Future<Output = T>) -> T {
         let turn = {
             let mut queues = self.0.lock();
             let queue = queues.entry(name.clone()).or_default();

@@ -156,7 +156,6 @@ pub mod __private {
     pub use crate::consumer_log::{ConsumerLog, find_consumer_log, offer_consumer_log};
     pub use crate::credential_source::{CredentialSource, Login};
     pub use crate::fetch_queue::FetchQueue;
-    pub use crate::keyed_queues::KeyedQueues;
     pub use crate::lenient_timeout::{lenient_sleep, timeout_without_progress};
     pub use crate::login_backoff::LoginBackoff;
     pub use crate::mark_cache::{MarkCache, Routed, until_mark_applies};

@@ -3,6 +3,7 @@
 
 mod gate;
 mod keys;
+pub(crate) mod lines;
 mod methods;
 mod multi;
 mod read_write;

@@ -7,10 +7,14 @@ mod quarantine;
 mod read_write;
 mod semaphore;
 
+use std::time::Duration;
+
 use coordinator_memory::MemoryStore;
 use coordinator_node::__private::{LockKeys, LockLease, LockLeaseKind};
 use coordinator_node::{AcquireError, Key, Node};
+use futures_util::future::join_all;
 use tokio::task::JoinHandle;
+use tokio::time::sleep;
 
 use crate::support::{node, pass, within};
 
@@ -137,4 +141,30 @@ async fn tools_can_identify_leases_whatever_the_names_contain() {
     drop(held);
     let _writer = rw.write().acquire().await.unwrap();
     assert_eq!(kinds(&rw.write().keys()).await, [LockLeaseKind::Internal, LockLeaseKind::Writer]);
+}
+
+/// Q9, Q10. Each round cancels one of the callers a millisecond later than the last.
+#[tokio::test(start_paused = true)]
+async fn canceling_one_of_several_callers_at_any_point_affects_no_other() {
+    let (store, a, _) = two_nodes().await;
+    store.link("a").delay(Duration::from_millis(2));
+    for (canceled, millis) in (0..3).flat_map(|which| (0..30).map(move |millis| (which, millis))) {
+        let callers = |which: usize| {
+            let all = (
+                a.semaphore("s", 4).acquire(),
+                a.rw_lock("rw").read().acquire(),
+                a.locks(["x", "y", "z"].map(|name| format!("{name}{which}"))).acquire(),
+            );
+            tokio::spawn(async move { tokio::try_join!(all.0, all.1, all.2) })
+        };
+        let mut callers: Vec<_> = (0..4).map(callers).collect();
+        sleep(Duration::from_millis(millis)).await;
+        callers.remove(canceled).abort();
+        let held = join_all(callers.into_iter().map(|caller| granted(2.0, caller))).await;
+        pass(0.1).await;
+        assert_eq!(leases(&store).await.len(), held.len() * 5);
+        drop(held);
+        pass(0.1).await;
+        assert_eq!(leases(&store).await, []);
+    }
 }

@@ -12,6 +12,7 @@ use futures_util::TryFutureExt;
 use rand::RngExt;
 
 use super::Lock;
+use super::lines::Place;
 use super::request::Request;
 use super::watch::grant_ended;
 use crate::lease::{CampaignResult, Role};
@@ -33,6 +34,12 @@ impl Gate {
     /// Returns the keys of the gate and its tickets.
     pub(super) fn keys(self, lock: &Lock) -> Vec<Key> {
         [lock.slots(self.ticket_kind, TICKETS), vec![self.key]].concat()
+    }
+
+    /// Joins this node's line for the gate. Each limit has its own, so that a caller with the wrong
+    /// one is rejected without waiting, and is never offered a slot (Q2).
+    pub(super) fn join_line<'a>(&self, lock: &'a Lock) -> Place<'a> {
+        lock.node.lines.join(format!("{:?} {}", lock.mode.tag(), self.key.as_str()))
     }
 
     /// Acquires the gate without overtaking any waiter.

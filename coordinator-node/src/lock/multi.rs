@@ -1,5 +1,6 @@
 //! Several locks, acquired and held as one.
 
+use std::future::ready;
 use std::sync::Arc;
 
 use coordinator_backend_kit::__private::Precompiled;
@@ -12,14 +13,17 @@ use super::methods::impl_lock_methods;
 use super::request::Request;
 use super::{Lock, LockConfig, LockGuard, Mode};
 use crate::errors::{AcquireError, NotHeldError};
-use crate::lease::{CampaignResult, LeaseView, Role, impl_lease_guard};
+use crate::lease::{CampaignResult, HeldLease, LeaseView, Role, impl_lease_guard};
 use crate::node::inner::NodeInner;
+
+/// How many locks are requested together. More could time out on a store that doesn't batch them.
+const BATCH: usize = 64;
 
 /// A handle to several [`Lock`]s that are held as one. Cheap to clone.
 ///
-/// The locks are acquired in order of name, so callers can't deadlock by listing them in different
-/// orders. A call keeps the earlier locks while it waits for a later one. If a name is repeated,
-/// only its first occurrence is used.
+/// A call waits for the locks in order of name, so callers can't deadlock by listing them in
+/// different orders. It keeps the earlier locks while it waits for a later one. If a name is
+/// repeated, only its first occurrence is used.
 ///
 /// Each lock has its own TTL. The shortest stall limit and the longest drain timeout apply to all
 /// of them. If one of them [survives restarts](LockConfig::survive_restarts), they all do.
@@ -121,20 +125,51 @@ pub(super) fn acquire<'f>(
             .collect::<Result<Vec<_>, _>>()?;
         let keys = keys(lock, configs);
         let attempt = || async {
-            let mut held = Vec::new();
-            for (request, key) in requests.iter().zip(&keys) {
-                // The work only starts with the last lock.
-                let is_last = held.len() + 1 == count;
-                let role = if is_last { Role::Work } else { Role::Part };
-                let campaign = request.campaign(key, role, patience);
+            let mut held = match patience {
+                Patience::Wait if count > 1 => take_free(&requests, &keys).await,
+                // Two single attempts could each win part of a batch, and then both give up.
+                Patience::Wait | Patience::Once => Vec::new(),
+            };
+            for (index, (request, key)) in requests.iter().zip(&keys).enumerate().skip(held.len()) {
+                let campaign = request.campaign(key, role(index, count), patience);
                 let Some(lease) = request.while_holding(&held, campaign).await? else {
                     request.release(held).await;
                     return Ok(None);
                 };
                 held.push(lease);
             }
-            Ok(held.pop().map(|last| last.join(held)))
+            // A batch's grants arrive in any order, so an early one may have been lost or idle since.
+            requests[0].while_holding(&held, ready(Ok(None))).await?;
+            let last = held.pop().inspect(|last| last.state.progress());
+            Ok(last.map(|last| last.join(held)))
         };
         requests[0].retry(patience, attempt).await
     })
+}
+
+/// The work only starts with the last lock (Q7).
+fn role(index: usize, count: usize) -> Role {
+    if index + 1 == count { Role::Work } else { Role::Part }
+}
+
+/// Requests the locks together, without queuing, and returns those before the first one that isn't
+/// granted. The later ones are released, because waiting with them could deadlock (Q10).
+async fn take_free(requests: &[Request<'_>], keys: &[Key]) -> Vec<HeldLease> {
+    let mut campaigns = requests.iter().zip(keys).enumerate().map(|(index, (request, key))| {
+        request.campaign(key, role(index, keys.len()), Patience::Once)
+    });
+    // The last lock counts as running work, which a shutdown would wait for.
+    let draining = &requests[0].context.draining;
+    let mut held = Vec::new();
+    while held.len() < keys.len() && !draining.is_cancelled() {
+        let batch: Vec<_> = campaigns.by_ref().take(BATCH).collect();
+        for campaign in batch {
+            // If an error persists, the caller's own request reports it.
+            let Some(Ok(Some(lease))) = draining.run_until_cancelled(campaign).await else {
+                return held;
+            };
+            held.push(lease);
+        }
+    }
+    held
 }

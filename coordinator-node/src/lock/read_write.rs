@@ -16,6 +16,7 @@ use rand::RngExt;
 
 use super::gate::{Gate, PASS_TIMEOUT};
 use super::keys::{OwnerTag, READER, RW_GATE, RW_QUEUE, WRITER};
+use super::lines::Turn;
 use super::request::Request;
 use super::watch::{poll_backoff, wait_for_slot};
 use super::{Lock, LockConfig, Mode};
@@ -90,16 +91,23 @@ fn reader_slots(lock: &Lock) -> Vec<Key> {
 pub(super) fn read(lock: &Lock, patience: Patience) -> Precompiled<'_, CampaignResult> {
     Precompiled::new(async move {
         let request = &Request::new(lock, &lock.config)?;
+        let place = (patience == Patience::Wait).then(|| gate(lock).join_line(lock));
+        if let Some(place) = &place
+            && let Some(slot) = request.wait_in_line(place).await?
+        {
+            return Ok(Some(slot));
+        }
         let attempt = || async {
             let entered = match gate(lock).enter(request, patience).await? {
                 None => Box::pin(enter_behind_readers(request)).await?,
                 entered => entered,
             };
-            let Some(entered) = entered else {
+            let Some(entered) = entered.map(Arc::new) else {
                 return Ok(None);
             };
-            let slot = request.retry(patience, || take_reader_slot(request, patience));
-            request.while_holding(&[entered], Box::pin(slot)).await
+            let turn = place.as_ref().map(|place| place.turn(Some(entered.clone())));
+            let slot = request.retry(patience, || take_reader_slot(request, turn.as_ref()));
+            request.while_holding(slice::from_ref(&entered), Box::pin(slot)).await
         };
         request.retry(patience, attempt).await
     })
@@ -128,20 +136,24 @@ async fn enter_behind_readers(request: &Request<'_>) -> CampaignResult {
     }
 }
 
-async fn take_reader_slot(request: &Request<'_>, patience: Patience) -> CampaignResult {
+/// Acquires a slot while holding the gate. Only a caller that is willing to wait has a `turn`.
+async fn take_reader_slot(request: &Request<'_>, turn: Option<&Turn<'_>>) -> CampaignResult {
     let slots = reader_slots(request.lock);
-    // Most slots are usually free, so guess one before reading them all.
-    let guess = &slots[request.context.fork_random().random_range(0..slots.len())];
-    match request.campaign(guess, Role::Slot, Patience::Once).await {
-        // A former reader's transaction may be blocking just this slot (F3).
-        Ok(None) | Err(AcquireError::Unavailable { .. }) => {}
-        result => return result,
+    if !turn.is_some_and(Turn::has_others) {
+        // Most slots are usually free, so guess one before reading them all.
+        let guess = &slots[request.context.fork_random().random_range(0..slots.len())];
+        match request.campaign(guess, Role::Slot, Patience::Once).await {
+            // A former reader's transaction may be blocking just this slot (F3).
+            Ok(None) | Err(AcquireError::Unavailable { .. }) => {}
+            result => return result,
+        }
     }
     let holders = request.holders(&slots).await?;
-    match patience {
-        Patience::Once => request.first_available(&slots, &holders).await,
-        Patience::Wait => wait_for_slot(request, &slots, holders).await,
-    }
+    let Some(turn) = turn else {
+        return request.first_available(&slots, &holders).await;
+    };
+    request.share(turn, &slots, &holders);
+    wait_for_slot(request, &slots, holders).await
 }
 
 pub(super) fn write(lock: &Lock, patience: Patience) -> Precompiled<'_, CampaignResult> {

@@ -9,6 +9,7 @@ use coordinator_core::{Backoff, Holder, Key};
 
 use super::gate::{Gate, PASS_TIMEOUT};
 use super::keys::{OwnerTag, PERMIT, SEMAPHORE_GATE, SEMAPHORE_QUEUE, split_slot};
+use super::lines::Place;
 use super::methods::impl_lock_methods;
 use super::request::Request;
 use super::watch::{poll_backoff, wait_for_slot};
@@ -117,10 +118,11 @@ pub(super) fn acquire(
         match patience {
             Patience::Once => call.try_acquire().await,
             Patience::Wait => {
-                // Include the limit, so that a caller with the wrong one is rejected without waiting.
-                let queue = format!("{}/{limit}", lock.name());
-                let wait = Box::pin(call.request.retry(patience, || call.wait()));
-                call.request.context.permit_waiters.run(queue, wait).await
+                let place = call.gate.join_line(lock);
+                if let Some(permit) = call.request.wait_in_line(&place).await? {
+                    return Ok(Some(permit));
+                }
+                Box::pin(call.request.retry(patience, || call.wait(&place))).await
             }
         }
     })
@@ -135,13 +137,16 @@ struct PermitRequest<'a> {
 
 impl PermitRequest<'_> {
     /// Takes a free slot if there are no waiters, and otherwise queues at the gate (Q3).
-    async fn wait(&self) -> CampaignResult {
+    async fn wait(&self, place: &Place<'_>) -> CampaignResult {
         let request = &self.request;
+        // The other waiters don't need the gate, because the limit doesn't depend on it (Q1).
+        let turn = place.turn(None);
         let (first_waiter, holders) = self.read().await?;
-        if first_waiter.is_none()
-            && let Some(permit) = request.first_free(&self.slots, &holders, Role::Slot).await?
-        {
-            return Ok(Some(permit));
+        if first_waiter.is_none() {
+            request.share(&turn, &self.slots, &holders);
+            if let Some(permit) = request.first_free(&self.slots, &holders, Role::Slot).await? {
+                return Ok(Some(permit));
+            }
         }
 
         let waiter_has_own_limit = first_waiter.is_some_and(|waiter| {
@@ -158,9 +163,11 @@ impl PermitRequest<'_> {
             return Ok(None);
         };
 
+        let turn = place.turn(None);
         // Retry while holding the gate, so that a failed request doesn't cost us our place.
         let permit = Box::pin(request.retry(Patience::Wait, || async {
             let (_, holders) = self.read().await?;
+            request.share(&turn, &self.slots, &holders);
             wait_for_slot(request, &self.slots, holders).await
         }));
         request.while_holding(&[gate], permit).await

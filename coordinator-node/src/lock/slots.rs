@@ -8,6 +8,7 @@ use coordinator_core::{Holder, Key, LockError};
 use futures_util::future::try_join_all;
 use rand::RngExt;
 
+use super::lines::{Offer, Place, Turn};
 use super::request::Request;
 use crate::errors::AcquireError;
 use crate::lease::{CampaignResult, Role};
@@ -15,6 +16,28 @@ use crate::lease::{CampaignResult, Role};
 type Holders = Vec<Option<Holder>>;
 
 impl Request<'_> {
+    /// Tries each slot that an earlier waiter offers. Returns `None` once this one is first (Q9).
+    pub(super) async fn wait_in_line(&self, place: &Place<'_>) -> CampaignResult {
+        while let Some(Offer { slot, gate }) = place.next_offer().await {
+            let gate = gate.as_deref().map_or(&[][..], slice::from_ref);
+            let campaign = self.campaign(&slot, Role::Slot, Patience::Once);
+            match self.while_holding(gate, campaign).await {
+                Ok(None) | Err(AcquireError::Unavailable { .. }) => {}
+                result => return result,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Offers the free slots to other waiters, except for the one that [`Self::first_free`] tries first.
+    pub(super) fn share(&self, turn: &Turn<'_>, slots: &[Key], holders: &[Option<Holder>]) {
+        let free = slots
+            .iter()
+            .zip(holders)
+            .filter(|(slot, holder)| holder.is_none() && !self.context.claims.is_claimed(slot));
+        turn.offer(&free.skip(1).map(|(slot, _)| slot).collect::<Vec<_>>());
+    }
+
     /// Tries the keys that had no holder until one is granted, starting with the first.
     ///
     /// A former holder's open transaction only blocks its own key (F3), and a quarantine may have ended

@@ -19,6 +19,7 @@ use crate::bus::Bus;
 use crate::election::handover::Handovers;
 use crate::election::vote::Voters;
 use crate::errors::{ShutdownError, StartError};
+use crate::lock::lines::Lines;
 use crate::members::Membership;
 use crate::runtime::backend_call::call_within;
 use crate::runtime::context::Context;
@@ -55,6 +56,7 @@ pub(crate) struct NodeServices {
     pub(crate) membership: Arc<Membership>,
     pub(crate) handovers: Arc<Handovers>,
     pub(crate) voters: Arc<Voters>,
+    pub(crate) lines: Arc<Lines>,
     /// The elections in which this node's work has failed, by name.
     pub(crate) failing_leaders: Arc<Mutex<BTreeMap<String, Arc<FailingWork>>>>,
     pub(crate) bus: Bus,
@@ -94,6 +96,7 @@ impl NodeInner {
             membership,
             handovers,
             voters: Arc::default(),
+            lines: Arc::default(),
             failing_leaders: Arc::default(),
             bus,
             keyspaces,

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use coordinator_backend_kit::__private::KeyedQueues;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
@@ -112,7 +111,6 @@ pub(crate) struct Context {
     /// Limits the reads in flight for semaphores and read-write locks.
     pub(crate) slot_reads: Semaphore,
     pub(crate) slot_holders: SharedReads<Arc<[Key]>, Vec<Option<Holder>>>,
-    pub(crate) permit_waiters: KeyedQueues<String>,
     /// The names of any work that was canceled for exceeding its drain timeout during shutdown.
     cut_short: Mutex<Vec<String>>,
     next_claim_id: AtomicU64,
@@ -182,7 +180,6 @@ impl Context {
             item_checkpoints: Semaphore::new(MAX_ITEM_CHECKPOINT_REQUESTS),
             slot_reads: Semaphore::new(MAX_SLOT_READS),
             slot_holders: SharedReads::new(),
-            permit_waiters: KeyedQueues::default(),
             cut_short: Mutex::default(),
             next_claim_id: AtomicU64::new(1),
             random: Mutex::new(random),

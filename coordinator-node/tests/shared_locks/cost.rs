@@ -9,6 +9,7 @@ use coordinator_intercept::{Action, Call, intercept};
 use coordinator_memory::MemoryStore;
 use coordinator_node::{Lock, Node};
 use futures_util::future::try_join_all;
+use tokio::time::Instant;
 
 #[derive(Default)]
 struct Counts {
@@ -90,4 +91,34 @@ async fn a_burst_of_single_attempts_shares_its_reads_and_fills_every_slot() {
         assert!(acquires <= max_acquires, "{acquires} acquires on {nodes} nodes");
         assert!(reads <= 5 * nodes, "{reads} reads on {nodes} nodes");
     }
+}
+
+/// Q9.
+#[tokio::test(start_paused = true)]
+async fn concurrent_readers_share_one_turn_at_the_gate() {
+    let (store, counts) = (MemoryStore::new(), Arc::default());
+    let read = counted(&store, "a", &counts).await.rw_lock("index").read();
+    let _held = try_join_all((0..32).map(|_| read.acquire())).await.unwrap();
+    assert_eq!(counts.take(), (1 + 32, 1));
+}
+
+/// Q9. The first waiter's read starts before the others arrive, so it can't serve them.
+#[tokio::test(start_paused = true)]
+async fn waiters_for_permits_share_a_read() {
+    let (store, counts) = (MemoryStore::new(), Arc::default());
+    let semaphore = counted(&store, "a", &counts).await.semaphore("s", 32);
+    let _held = try_join_all((0..32).map(|_| semaphore.acquire())).await.unwrap();
+    assert_eq!(counts.take(), (32, 2));
+}
+
+/// Q10.
+#[tokio::test(start_paused = true)]
+async fn a_free_multi_lock_takes_one_round_trip() {
+    let (store, counts) = (MemoryStore::new(), Arc::default());
+    let node = counted(&store, "a", &counts).await;
+    let began = Instant::now();
+    let _plain = node.lock("plain").acquire().await.unwrap();
+    let round_trip = began.elapsed();
+    let _held = node.locks((0..50).map(|name| name.to_string())).acquire().await.unwrap();
+    assert_eq!((began.elapsed(), counts.take()), (round_trip * 2, (1 + 50, 0)));
 }

@@ -3,7 +3,10 @@
 use std::future::pending;
 use std::time::Duration;
 
-use coordinator_node::{LeaseGuard, LockConfig, LostCause, NotHeldError, RunError, WorkResult};
+use coordinator_intercept::{Action, Call, intercept};
+use coordinator_node::{
+    LeaseGuard, LockConfig, LostCause, Node, NotHeldError, RunError, WorkResult,
+};
 use futures_util::future::try_join_all;
 
 use super::{granted, leases, two_nodes, waiting};
@@ -101,4 +104,33 @@ async fn a_shutdown_drains_the_work_before_releasing_any_lock() {
     drop(held);
     within(1.0, shutdown).await.unwrap().unwrap();
     assert_eq!(leases(&store).await, []);
+}
+
+/// Q10.
+#[tokio::test(start_paused = true)]
+async fn a_waiter_keeps_only_the_locks_before_the_one_that_it_waits_for() {
+    let (store, a, b) = two_nodes().await;
+    let y = b.lock("y").acquire().await.unwrap();
+    let all = waiting(a.locks(["x", "y", "z"]).acquire()).await;
+    let names: Vec<_> = leases(&store).await.into_iter().map(|(_, lease)| lease.name).collect();
+    assert_eq!(names, ["x", "y"]);
+    drop(within(0.1, b.lock("z").acquire()).await.unwrap());
+    drop(y);
+    assert!(granted(0.1, all).await.token_of("z").is_ok());
+}
+
+/// Q10. `b`'s requests arrive between those that `a` would send together.
+#[tokio::test(start_paused = true)]
+async fn one_of_two_racing_single_attempts_succeeds() {
+    let (store, _, b) = two_nodes().await;
+    let slow_y = intercept(store.connect("c"), |call| match call {
+        Call::Acquire(claim) if claim.key.as_str().ends_with('y') => {
+            Action::Delay(Duration::from_millis(10))
+        }
+        _ => Action::Forward,
+    });
+    let a = Node::builder("test").member("c").backend(slow_y).start().await.unwrap();
+    store.link("b").delay(Duration::from_millis(8));
+    let attempts = [&a, &b].map(|node| node.locks(["x", "y"]).try_acquire());
+    assert_eq!(try_join_all(attempts).await.unwrap().iter().flatten().count(), 1);
 }

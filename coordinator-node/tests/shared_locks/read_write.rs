@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use coordinator_node::RwLock;
-use futures_util::future::try_join_all;
+use coordinator_intercept::{Action, Call, intercept};
+use coordinator_node::{Node, RwLock};
+use futures_util::future::{join_all, try_join_all};
 
 use super::{granted, two_nodes, waiting};
 use crate::support::{pass, within};
@@ -89,4 +90,47 @@ async fn a_writer_that_lost_the_gate_checks_for_readers_again() {
     assert!(!writer.is_finished());
     drop(second);
     assert!(granted(1.0, writer).await.token().is_ok());
+}
+
+/// Q5, Q9. The second reader's request for its slot is slow, and the first reader leaves meanwhile.
+#[tokio::test(start_paused = true)]
+async fn a_shared_turn_keeps_the_gate_until_every_slot_is_granted() {
+    let (store, a, _) = two_nodes().await;
+    let slow_slot = intercept(store.connect("c"), |call| match call {
+        Call::Acquire(claim) if claim.key.as_str().ends_with("index/1") => {
+            Action::Delay(Duration::from_secs(2))
+        }
+        _ => Action::Forward,
+    });
+    let c = Node::builder("test").member("c").backend(slow_slot).start().await.unwrap();
+    let [first, second] = [(); 2].map(|()| tokio::spawn(c.rw_lock("index").read().acquire()));
+    drop(granted(0.1, first).await);
+    let writer = waiting(a.rw_lock("index").write().acquire()).await;
+    let second = granted(2.0, second).await;
+    pass(5.0).await;
+    assert!(!writer.is_finished());
+    drop(second);
+    drop(granted(0.1, writer).await);
+}
+
+/// Q9.
+#[tokio::test(start_paused = true)]
+async fn readers_that_keep_overlapping_do_not_starve_a_writer() {
+    let (store, a, b) = two_nodes().await;
+    store.link("a").delay(Duration::from_millis(5));
+    let read = a.rw_lock("index").read();
+    let keep_reading = async |_| {
+        loop {
+            let _held = read.acquire().await.unwrap();
+            pass(0.02).await;
+        }
+    };
+    let write = async {
+        pass(1.0).await;
+        within(0.5, b.rw_lock("index").write().acquire()).await.unwrap()
+    };
+    tokio::select! {
+        _ = join_all((0..100).map(keep_reading)) => {}
+        writer = write => drop(writer),
+    }
 }

@@ -160,3 +160,29 @@ async fn a_partitioned_holder_and_waiter_only_block_others_until_they_expire() {
     let _next = within(11.0, b.semaphore("gpu", 1).acquire()).await.unwrap();
     assert!(held.token().is_err());
 }
+
+/// Q9.
+#[tokio::test(start_paused = true)]
+async fn a_long_line_does_not_keep_the_gate_from_another_process() {
+    let (_store, a, b) = two_nodes().await;
+    let held = a.semaphore("gpu", 1).acquire().await.unwrap();
+    let line: Vec<_> = (0..5).map(|_| tokio::spawn(a.semaphore("gpu", 1).acquire())).collect();
+    pass(1.0).await;
+    let other = waiting(b.semaphore("gpu", 1).acquire()).await;
+    drop(held);
+    let mut line = line.into_iter();
+    drop(granted(0.1, line.next().unwrap()).await);
+    let _permit = granted(0.1, other).await;
+    assert!(line.all(|waiter| !waiter.is_finished()));
+}
+
+/// Q2, Q9.
+#[tokio::test(start_paused = true)]
+async fn waiters_only_share_a_line_for_the_same_name_and_limit() {
+    let (_store, a, _) = two_nodes().await;
+    let names = ["x", "y"].map(|middle| format!("{0}{middle}{0}", "n".repeat(255)));
+    let _held = a.semaphore(&names[0], 1).acquire().await.unwrap();
+    let _waiter = waiting(a.semaphore(&names[0], 1).acquire()).await;
+    drop(within(0.1, a.semaphore(&names[1], 1).acquire()).await.unwrap());
+    assert!(within(0.1, a.semaphore(&names[0], 2).acquire()).await.is_err());
+}

@@ -248,8 +248,12 @@ impl World for Contention {
 
     fn workload(&self, mut context: ProcessContext) -> ProcessTask {
         let world = self.clone();
-        // The first member also contends with itself.
-        let tasks = if context.process.host == 0 { 2 } else { 1 };
+        // The first member also contends with itself. Beside its writer, two readers share turns (Q9).
+        let tasks = match (context.process.host, self.primitive) {
+            (0, Primitive::RwLock { .. }) => 3,
+            (0, Primitive::Semaphore { .. } | Primitive::MultiLock) => 2,
+            _ => 1,
+        };
         Box::pin(async move {
             join_all((0..tasks).map(|task| world.contend(context.fork(), task))).await;
         })

@@ -84,6 +84,29 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
     },
     Mutant {
+        name: "line-skips-the-gate",
+        world: "rw-lock",
+        rules: &["Q9"],
+        description: "A reader that is behind another in its node's line takes a slot without the gate.",
+        caught_by: &["WRITER-EXCLUSIVE"],
+        edits: &[expression(
+            READ_WRITE,
+            "request.wait_in_line(place).await?",
+            "match futures_util::FutureExt::now_or_never(place.next_offer()) { \
+             Some(_) => None, \
+             None => Box::pin(take_reader_slot(request, None)).await.unwrap_or(None) }",
+        )],
+    },
+    Mutant {
+        name: "later-locks-kept",
+        world: "multi-lock",
+        rules: &["Q10"],
+        description: "A multi-lock keeps a later lock from its batch while it waits for an earlier one.",
+        caught_by: &["NO-STARVATION"],
+        edits: &[expression(MULTI, "Patience::Once", "Patience::Wait")
+            .within("request.campaign(key, role(index, keys.len()), Patience::Once)")],
+    },
+    Mutant {
         name: "locks-lost-separately",
         world: "multi-lock",
         rules: &["Q7"],
