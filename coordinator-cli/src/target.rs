@@ -321,7 +321,6 @@ async fn connect_to_postgres(url: &str, access: Access, writes: Writes) -> anyho
         Access::Own => config.direct(false),
         Access::Release => config.direct(false).migrate(false),
     };
-    let config = postgres::__private::defer_warm_up(config);
 
     // `watch` and `serve` delete expired messages if the URL asks for that and the server allows it.
     let cleans_log = config.cleanup && config.spill == postgres::Spill::Always;

@@ -50,6 +50,11 @@ pub struct Claim {
     /// backends with [`LockCapabilities::pauses`] use this. Defaults to `false`.
     // See P17.
     pub survives_restarts: bool,
+    /// Whether the caller follows a refusal with [`LockBackend::wait_turn`], and has no earlier
+    /// request with an unknown outcome. If the lease is changing hands, the backend may then report
+    /// it as held instead of finding out who gets it (P19).
+    #[doc(hidden)]
+    pub will_queue: bool,
 }
 
 impl Claim {
@@ -65,6 +70,7 @@ impl Claim {
             trusted: true,
             renewed_under: None,
             survives_restarts: false,
+            will_queue: false,
         }
     }
 

@@ -131,8 +131,6 @@ pub struct PostgresConfig {
     pub(crate) accepts_previous_schema: bool,
     /// Set by [`allow_shared_schema`](crate::__private::allow_shared_schema).
     pub(crate) allows_shared_schema: bool,
-    /// Set by [`defer_warm_up`](crate::__private::defer_warm_up).
-    pub(crate) defers_warm_up: bool,
     /// Set by [`inspect_only`](crate::__private::inspect_only).
     pub(crate) is_inspector: bool,
     /// Set by [`read_only`](crate::__private::read_only).
@@ -209,7 +207,6 @@ impl PostgresConfig {
             migrate: true,
             accepts_previous_schema: false,
             allows_shared_schema: false,
-            defers_warm_up: false,
             is_inspector: false,
             is_read_only: false,
             accepts_standby: false,

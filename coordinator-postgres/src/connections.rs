@@ -11,7 +11,7 @@ mod session_factory;
 
 use std::borrow::Cow;
 use std::fmt::{self, Display};
-use std::sync::{Arc, Once, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use coordinator_backend_kit::{Mutex, NotificationWaiter, lenient_timeout};
@@ -20,6 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_postgres::Row;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::poller::Poller;
@@ -80,7 +81,6 @@ pub(crate) struct Connections {
     pub(crate) pool: Arc<Pool>,
     /// Held while searching for a promoted standby.
     promotion_search: tokio::sync::Mutex<()>,
-    deferred_warm_up: Once,
     _janitor: Option<AbortOnDropHandle<()>>,
 }
 
@@ -125,20 +125,14 @@ impl Connections {
             reports: Arc::new(LivenessReports::new(&config, &schema)),
             data_check: Arc::new(DataCheck::new(&config, &schema)),
             reconnected: Arc::default(),
+            has_waited: CancellationToken::new(),
         });
 
         let (control_session, dialed_listener) = factory.first_control().await?;
         let store = factory.store_id();
         let control =
             ReconnectingSession::start("control", control_session, ControlDialer(factory.clone()));
-        let warm_up = async {
-            match control.current() {
-                Some(session) if !config.defers_warm_up => factory.warm_up(&session).await,
-                _ => Ok(()),
-            }
-        };
-        let listen = Box::pin(factory.first_listener(dialed_listener, &control));
-        let ((), listener_session) = tokio::try_join!(Box::pin(warm_up), listen)?;
+        let listener_session = Box::pin(factory.first_listener(dialed_listener, &control)).await?;
         let listener = listener_session.map(|session| {
             ReconnectingSession::start("listener", session, ListenerDialer(factory.clone()))
         });
@@ -168,7 +162,6 @@ impl Connections {
             facts: factory.facts.clone(),
             data_check: factory.data_check.clone(),
             temporary: tokio::sync::Mutex::default(),
-            deferred_warm_up: Once::new(),
             factory,
         }))
     }
@@ -183,16 +176,9 @@ impl Connections {
         AbortOnDropHandle::new(self.runtime.spawn(task))
     }
 
-    /// Starts the first session's warm-up now, if `connect` has left it for later.
-    pub(crate) fn start_deferred_warm_up(&self) {
-        self.deferred_warm_up.call_once(|| {
-            if let Some(session) = self.control.current()
-                && self.config.defers_warm_up
-            {
-                let factory = self.factory.clone();
-                self.runtime.spawn(async move { factory.warm_up(&session).await });
-            }
-        });
+    /// Warms up the first control session, once, because a takeover may follow.
+    pub(crate) fn start_warm_up(&self) {
+        self.factory.has_waited.cancel();
     }
 
     /// Closes or reopens the control and listener sessions. A liveness proof keeps its sessions open.

@@ -139,9 +139,10 @@ impl LeaseStore {
         self.liveness.cover(claim.instance);
         let acquisitions =
             if claim.survives_restarts { &self.unproven_acquisitions } else { &self.acquisitions };
+        let mut retry = RowLockRetry::default();
         loop {
             let id = lease_id(&claim.key);
-            let mut response = acquisitions.request(self.request_for(claim)).await?;
+            let mut response = acquisitions.request_once(self.request_for(claim)).await?;
             clock_step::shorten(&self.connections, id, &mut response).await;
             if matches!(response.verdict, Verdict::Granted | Verdict::FencePending) {
                 let data_check = &self.connections.data_check;
@@ -160,6 +161,14 @@ impl LeaseStore {
                 Verdict::Held | Verdict::Reserved => {
                     return Ok(Acquisition::HeldBy(response.holder()));
                 }
+                // A grant is probably committing. Its process could release and reacquire the lease
+                // between any two of our retries, so join the queue instead (P19).
+                Verdict::RowLocked if claim.will_queue && !retry.is_first() => {
+                    let instance = Instance::from_bytes(Uuid::nil().into_bytes());
+                    let holder = Holder::new("unknown".into(), instance, response.token());
+                    return Ok(Acquisition::HeldBy(holder));
+                }
+                Verdict::RowLocked => retry.wait().await,
                 Verdict::ClaimReleased => {
                     return Err(StoreError::rejected(Refusal::ClaimReleased));
                 }
@@ -432,7 +441,7 @@ impl LeaseRequests for LeaseStore {
     /// Waits in the store's queue until this claim is notified, or the lease is free.
     async fn wait_turn(&self, claim: &Claim) -> Result<(), StoreError> {
         check_texts(claim)?;
-        self.connections.start_deferred_warm_up();
+        self.connections.start_warm_up();
         let mut request = self.request_for(claim);
         let id = Uuid::from_u128(rand::random());
         request.notification_id = id;
@@ -456,29 +465,42 @@ impl LeaseRequests for LeaseStore {
         let mut waiter =
             WaiterGuard { canceled_waits: &self.canceled_waits, request: Some(request.clone()) };
 
+        let mut retry = RowLockRetry::default();
         loop {
             // To detect crashes, a waiter must join the watch ring, so it needs its own liveness
             // proof.
             self.liveness.cover(claim.instance);
             let sent_at = Instant::now();
-            let mut response = self.waits.request(request.clone()).await;
+            let mut response = self.waits.request_once(request.clone()).await;
             if let Ok(response) = &mut response {
                 clock_step::shorten(&self.connections, request.id, response).await;
             }
             let wait = match response {
                 Ok(response) => match response.verdict {
-                    Verdict::Free => return Ok(()),
-                    Verdict::Held | Verdict::Reserved => response.free_in().min(check_interval),
+                    Verdict::Free => {
+                        // The queue entry shows which of a member's claims owns the reservation.
+                        waiter.request.take_if(|_| response.is_reserved());
+                        return Ok(());
+                    }
+                    Verdict::Held | Verdict::Reserved => {
+                        retry = RowLockRetry::default();
+                        Some(response.free_in().min(check_interval))
+                    }
+                    // We are queued, but a release in flight may have missed us (P19).
+                    Verdict::RowLocked => None,
                     Verdict::NameTaken => return Err(self.id_collision(&claim.key).await?),
                     other => return Err(other.unexpected()),
                 },
                 // Stay in the queue, or we would miss the release notification.
-                Err(error) if error.kind() != ErrorKind::Rejected => RETRY_INTERVAL,
+                Err(error) if error.kind() != ErrorKind::Rejected => Some(RETRY_INTERVAL),
                 Err(error) => return Err(error),
             };
 
             // Expiry doesn't send a notification, so also use a timer.
             let recheck = async {
+                let Some(wait) = wait else {
+                    return retry.wait().await;
+                };
                 let polled = polled_turn.as_mut().map(NotificationWaiter::notified);
                 tokio::select! {
                     Some(_) = OptionFuture::from(polled) => {}
@@ -487,6 +509,7 @@ impl LeaseRequests for LeaseStore {
                 }
             };
             tokio::select! {
+                biased;
                 _ = our_turn.notified() => {
                     waiter.request = None;
                     return Ok(());

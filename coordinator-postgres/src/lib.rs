@@ -247,13 +247,6 @@ pub mod __private {
         config
     }
 
-    /// Prepares for handoffs after a second, or at the first wait, instead of while connecting. A
-    /// short command then doesn't wait for that.
-    pub fn defer_warm_up(mut config: PostgresConfig) -> PostgresConfig {
-        config.defers_warm_up = true;
-        config
-    }
-
     /// Marks a process that does no work, so its `max_ttl` never extends a quarantine.
     pub fn inspect_only(mut config: PostgresConfig) -> PostgresConfig {
         config.is_inspector = true;

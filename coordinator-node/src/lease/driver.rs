@@ -113,6 +113,8 @@ struct Driver {
     has_blocked_grant: bool,
     /// Whether the campaign has sent an acquire request, so that any further one follows a wait.
     has_asked: bool,
+    /// Whether any request has failed, and may therefore still take effect.
+    has_failed: bool,
     local_claim: LocalClaim,
     /// This node's earlier claims on the key that are still being released. Only used by
     /// single-attempt campaigns.
@@ -196,6 +198,7 @@ impl Driver {
             blockage: None,
             has_blocked_grant: false,
             has_asked: false,
+            has_failed: false,
             local_claim: context.claims.register(id, withdraw.clone(), work_stopped.clone()),
             earlier_releases,
             locks: locks.clone(),
@@ -342,6 +345,7 @@ impl Driver {
 
     /// Returns the event for a failed request. A timeout counts as an unknown outcome.
     fn failed(&mut self, request: u64, error: Option<LockError>) -> Event {
+        self.has_failed = true;
         let kind = error.as_ref().map_or(ErrorKind::Indeterminate, LockError::kind);
         debug!(key = %self.config.key, ?kind, error = error.as_ref().map(ToString::to_string), "lease request failed");
         if let Some(error) = &error {

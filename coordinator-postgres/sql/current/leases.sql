@@ -119,7 +119,7 @@ begin
                 session_identity = case when proves then '' else 'unproven' end
             where f.ctid = fence_row;
         end if;
-        -- A release with a waiter always leaves a reservation.
+        -- A release that sees a waiter leaves a reservation. Any other waiter removes its own entry.
         if may_be_queued then
             delete from {schema}.lease_waiter as w
                 where (w.id, w.instance, w.attempt) = (lease_id, claim_instance, claim_attempt);
@@ -768,7 +768,7 @@ end $$;
 --   'free'   not queued, so try to acquire the lease now
 --   'held'   queued behind the current holder
 --   'kept'   queued behind a reservation
---   'busy'   the row is locked, so retry
+--   'busy'   queued, but the row is locked and a release may have missed the entry, so retry (P19)
 --   'taken'  a different key hashes to the same ID
 create or replace function {schema}.wait_for_lease(
     the_id uuid, the_key text, claimer text, its_instance uuid, its_attempt bigint, its_bell uuid,
@@ -781,9 +781,30 @@ begin
     -- This lock blocks grants and releases, but not renewals or other waiters.
     select r.key into known from {schema}.row_lease as r where r.id = the_id
         for key share skip locked;
-    if known <> the_key
-        or not found and exists (select from {schema}.row_lease as r where r.id = the_id) then
-        told.verdict := case when found then 'taken' else 'busy' end;
+    if known <> the_key then
+        told.verdict := 'taken';
+        return;
+    elsif not found and (exists (select from {schema}.row_lease as r where r.id = the_id)
+        -- The lease's first grant may be committing.
+        or not pg_catalog.pg_try_advisory_xact_lock_shared(old_lock))
+    then
+        -- A release may be notifying this waiter, so don't wait for its entry or undo its turn.
+        update {schema}.lease_waiter as w
+            set bell = its_bell, until = clock_timestamp() + {schema}.span_of(lasts),
+                called_at = case when w.called_at > clock_timestamp() - interval '1 second'
+                    then w.called_at end
+            where w.ctid = (select l.ctid from {schema}.lease_waiter as l
+                where (l.id, l.instance, l.attempt) = (the_id, its_instance, its_attempt)
+                for update skip locked);
+        if not found then
+            insert into {schema}.lease_waiter (id, instance, attempt, owner, bell, until)
+                select the_id, its_instance, its_attempt, claimer, its_bell,
+                    clock_timestamp() + {schema}.span_of(lasts)
+                where not exists (select from {schema}.lease_waiter as w
+                    where (w.id, w.instance, w.attempt) = (the_id, its_instance, its_attempt))
+                on conflict do nothing;
+        end if;
+        told.verdict := 'busy';
         return;
     end if;
     told := {schema}.row_holder(the_id, the_key);
@@ -814,8 +835,8 @@ begin
 end $$;
 
 -- Notifies the next waiter, and returns the member to reserve the lease for, which is `successor`
--- if one is given. The caller must hold the lease's row lock, which prevents new waiters from
--- joining the queue.
+-- if one is given. The caller must hold the lease's row lock, which makes any waiter that this
+-- function misses ask again (P19).
 create or replace function {schema}.call_waiter(the_id uuid, successor text)
 returns text language plpgsql volatile
 -- Read the queue in index order, even if it was short when the plans were cached.

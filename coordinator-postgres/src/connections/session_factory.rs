@@ -8,6 +8,7 @@ use coordinator_backend_kit::{Mutex, lenient_timeout};
 use coordinator_core::StoreId;
 use tokio::sync::Notify;
 use tokio::time::{Instant, interval_at, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::{ControlFacts, ListenerFacts, ServerFacts, listen_check, quote_identifier};
 use crate::config::{PostgresConfig, Spill};
@@ -79,6 +80,8 @@ pub(super) struct SessionFactory {
     pub(super) data_check: Arc<DataCheck>,
     /// Notified when the control session has been replaced.
     pub(super) reconnected: Arc<Notify>,
+    /// Canceled once any claim has waited for a lease.
+    pub(super) has_waited: CancellationToken,
 }
 
 impl SessionFactory {
@@ -200,17 +203,10 @@ impl SessionFactory {
         Ok(())
     }
 
-    /// Fills a control session's plan cache. Only a timeout is reported, because any other error
-    /// will resurface on a real request.
-    pub(super) async fn warm_up(&self, session: &Session) -> Result<(), ConnectError> {
-        if self.config.is_read_only {
-            return Ok(());
-        }
-        self.with_setup_timeout(async {
-            drop(session.query(&self.schema.sql(WARM_UP), &[]).await);
-            Ok(())
-        })
-        .await
+    /// Fills a control session's plan cache. Any error will resurface on a real request.
+    async fn warm_up(&self, session: &Session) {
+        let statement = self.schema.sql(WARM_UP);
+        drop(lenient_timeout(SETUP_TIMEOUT, Box::pin(session.query(&statement, &[]))).await);
     }
 
     /// Terminates the previous control session's backend, which could still execute a request and
@@ -353,16 +349,23 @@ impl Dialer for ControlDialer {
     }
 
     fn session_started(&self, session: &Arc<Session>) {
-        let control_sessions = self.0.target.current_host().control_sessions;
-        if control_sessions == 1 && !self.0.config.defers_warm_up {
-            return; // `Connections::connect` warms up the first session.
+        if self.0.config.is_read_only {
+            return;
         }
+        let is_first = self.0.target.current_host().control_sessions == 1;
+        let has_waited = self.0.has_waited.clone();
+        let ended = session.end_signal();
         let factory = Arc::downgrade(&self.0);
         let session = Arc::downgrade(session);
         tokio::spawn(async move {
-            sleep(WARM_UP_DELAY).await;
+            tokio::select! {
+                // Only a waiter gains from the warm-up, and it would slow down a short process.
+                () = has_waited.cancelled(), if is_first => {}
+                () = sleep(WARM_UP_DELAY), if !is_first => {}
+                () = ended => return,
+            }
             if let (Some(factory), Some(session)) = (factory.upgrade(), session.upgrade()) {
-                drop(factory.warm_up(&session).await);
+                factory.warm_up(&session).await;
             }
         });
     }
@@ -379,14 +382,11 @@ impl Dialer for ListenerDialer {
 
     fn session_started(&self, session: &Arc<Session>) {
         self.0.notifier.connected();
-        // A session's first probe compiles the data check, which would slow down a short command.
-        let delay = if self.0.config.defers_warm_up { WARM_UP_DELAY } else { Duration::ZERO };
         tokio::spawn(probe(
             Arc::downgrade(session),
             self.0.notifier.clone(),
             self.0.data_check.clone(),
             self.0.reconnected.clone(),
-            delay,
         ));
     }
 
@@ -405,9 +405,9 @@ async fn probe(
     notifier: Arc<Notifier>,
     data_check: Arc<DataCheck>,
     reconnected: Arc<Notify>,
-    first_delay: Duration,
 ) {
-    let mut ticks = interval_at(Instant::now() + first_delay, PROBE_INTERVAL);
+    // The data has just been checked, and the liveness report would queue behind another check.
+    let mut ticks = interval_at(Instant::now() + PROBE_INTERVAL, PROBE_INTERVAL);
     loop {
         tokio::select! {
             _ = ticks.tick() => {}

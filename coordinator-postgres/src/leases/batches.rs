@@ -139,6 +139,11 @@ impl LeaseResponse {
         self.free_in = Some(microseconds(free_in));
     }
 
+    /// Returns whether the lease is reserved, even if the verdict is that it's free for the caller.
+    pub(super) fn is_reserved(&self) -> bool {
+        self.instance.is_some_and(|instance| instance.is_nil())
+    }
+
     pub(super) fn holder(&self) -> Holder {
         let owner = MemberId::from(self.owner.as_deref().unwrap_or_default());
         let instance = Instance::from_bytes(self.instance.unwrap_or_default().into_bytes());
@@ -184,17 +189,22 @@ impl RequestBatcher {
     pub(super) async fn request(&self, mut request: Request) -> Result<LeaseResponse, StoreError> {
         let mut retry = RowLockRetry::default();
         loop {
-            let (reply, response) = oneshot::channel();
-            let closed = || StoreError::indeterminate("the backend's runtime has shut down");
-            let queued = QueuedRequest { request: request.clone(), reply: Some(reply) };
-            self.queue.send(queued).await.map_err(|_| closed())?;
-            let response = response.await.map_err(|_| closed())??;
+            let response = self.request_once(request.clone()).await?;
             if response.verdict != Verdict::RowLocked {
                 return Ok(response);
             }
             request.is_urgent = true;
             retry.wait().await;
         }
+    }
+
+    /// Like [`Self::request`], but returns [`Verdict::RowLocked`] instead of retrying.
+    pub(super) async fn request_once(&self, request: Request) -> Result<LeaseResponse, StoreError> {
+        let (reply, response) = oneshot::channel();
+        let closed = || StoreError::indeterminate("the backend's runtime has shut down");
+        let queued = QueuedRequest { request, reply: Some(reply) };
+        self.queue.send(queued).await.map_err(|_| closed())?;
+        response.await.map_err(|_| closed())?
     }
 
     /// Ends the delay of the batch that is being gathered, or else of the next one.

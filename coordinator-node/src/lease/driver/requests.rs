@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use coordinator_backend_kit::__private::observe_blocked;
-use coordinator_core::machine::lease::Event;
+use coordinator_core::machine::lease::{Event, Patience};
 use coordinator_core::{
     Acquisition, Claim, FencingToken, LockBackend, LockError, MemberId, Moment, Renewal,
 };
@@ -27,7 +27,12 @@ impl Driver {
         }
         let missing = self.context.missing_guarantee();
         let context = self.context.clone();
-        let acquire = self.call(move |locks, claim| async move {
+        let will_queue = self.config.patience == Patience::Wait
+            && self.turn.is_idle()
+            && !self.polls()
+            && !self.has_failed;
+        let acquire = self.call(move |locks, mut claim| async move {
+            claim.will_queue = will_queue;
             if let Some(guarantee) = missing {
                 // The store provided this guarantee at startup. Don't acquire new leases until the
                 // guarantee is restored.
@@ -104,7 +109,7 @@ impl Driver {
         if !self.turn.is_idle() {
             return;
         }
-        if self.config.role.polls_eagerly() && !self.locks.capabilities().wakes {
+        if self.polls() {
             let context = self.context.clone();
             let began = self.wait.began;
             let turn = self.call(move |locks, claim| async move {
@@ -116,6 +121,11 @@ impl Driver {
             let turn = self.call(|locks, claim| async move { locks.wait_turn(&claim).await });
             self.turn.start(turn);
         }
+    }
+
+    /// Returns whether the campaign polls for a release instead of joining the store's queue (P31).
+    fn polls(&self) -> bool {
+        self.config.role.polls_eagerly() && !self.locks.capabilities().wakes
     }
 
     /// Starts listening for this grant's alarm, if not already listening.

@@ -27,6 +27,7 @@ mod polling;
 mod poolers;
 mod promotions;
 mod quarantines;
+mod queues;
 mod released_names;
 mod renewal_delays;
 mod repairs;

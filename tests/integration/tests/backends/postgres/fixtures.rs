@@ -3,7 +3,8 @@
 use coordinator_integration::postgres::renamed_dump;
 
 /// Wraps `wait_for_lease`. A waiter's first call adds it to the queue as usual, but the entry never
-/// expires. Subsequent calls are polls, and always report that the lease is held.
+/// expires. Subsequent calls are polls, and always report that the lease is held. A call that must be
+/// retried doesn't count.
 const DISABLE_POLLING: &str = "
 alter function {schema}.wait_for_lease rename to enter_queue;
 create function {schema}.wait_for_lease(
@@ -20,6 +21,7 @@ begin
         told := {schema}.enter_queue(
             the_id, the_key, claimer, its_instance, its_attempt, its_bell, an_hour, old_lock, waits_out
         );
+        delete from {schema}.lease_waiter as w where told.verdict = 'busy' and w.bell = its_bell;
     end if;
 end $$";
 
