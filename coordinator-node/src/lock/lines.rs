@@ -23,15 +23,15 @@ struct Line {
 }
 
 /// A slot that looked free. The waiter still has to acquire it.
-pub(super) struct Offer {
-    pub(super) slot: Key,
+pub(crate) struct Offer {
+    pub(crate) slot: Key,
     /// A lease that must be held until the slot has been granted (Q5).
-    pub(super) gate: Option<Arc<HeldLease>>,
+    pub(crate) gate: Option<Arc<HeldLease>>,
 }
 
 impl Lines {
     /// Joins the end of a line. All its waiters must be able to use the same slots.
-    pub(super) fn join(&self, name: String) -> Place<'_> {
+    pub(crate) fn join(&self, name: String) -> Place<'_> {
         let mut lines = self.0.lock();
         let line = lines.entry(name.clone()).or_default();
         let number = line.arrivals;
@@ -42,7 +42,7 @@ impl Lines {
 }
 
 /// A waiter's place, which it leaves on drop.
-pub(super) struct Place<'a> {
+pub(crate) struct Place<'a> {
     lines: &'a Lines,
     name: String,
     number: u64,
@@ -51,7 +51,7 @@ pub(super) struct Place<'a> {
 
 impl Place<'_> {
     /// Waits for an offer, or returns `None` once this waiter is first.
-    pub(super) async fn next_offer(&self) -> Option<Offer> {
+    pub(crate) async fn next_offer(&self) -> Option<Offer> {
         let offer = self.with_line(|line| {
             line.waiters.range(..self.number).next()?;
             let (sender, offer) = oneshot::channel();
@@ -62,7 +62,7 @@ impl Place<'_> {
     }
 
     /// Starts a turn for the waiters that are in line now.
-    pub(super) fn turn(&self, gate: Option<Arc<HeldLease>>) -> Turn<'_> {
+    pub(crate) fn turn(&self, gate: Option<Arc<HeldLease>>) -> Turn<'_> {
         Turn { place: self, end: self.with_line(|line| line.arrivals), gate }
     }
 
@@ -86,7 +86,7 @@ impl Drop for Place<'_> {
 }
 
 /// The first waiter's chance to serve others.
-pub(super) struct Turn<'a> {
+pub(crate) struct Turn<'a> {
     place: &'a Place<'a>,
     /// The number of the first waiter that arrived too late.
     end: u64,
@@ -95,7 +95,7 @@ pub(super) struct Turn<'a> {
 
 impl Turn<'_> {
     /// Returns whether [`Self::offer`] has anyone to serve.
-    pub(super) fn has_others(&self) -> bool {
+    pub(crate) fn has_others(&self) -> bool {
         !self.place.has_offered.load(Ordering::Relaxed)
             && self.place.with_line(|line| line.waiters.range(..self.end).nth(1).is_some())
     }
@@ -104,7 +104,7 @@ impl Turn<'_> {
     ///
     /// A waiter only makes one round of offers. If the slot that it keeps is blocked (F3), it could
     /// otherwise give the usable ones away forever.
-    pub(super) fn offer(&self, slots: &[&Key]) {
+    pub(crate) fn offer(&self, slots: &[&Key]) {
         if !self.has_others() {
             return;
         }
