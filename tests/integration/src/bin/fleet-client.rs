@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use coordinator_harness::process::report;
 use coordinator_node::{
-    BoxError, ElectionConfig, FencingToken, Incoming, Node, OnError, OwnedShard, Schedule,
-    ShardConfig, Topic, WorkResult, connect, signal,
+    BoxError, FencingToken, Incoming, Node, OnError, OwnedShard, Schedule, ShardConfig, Topic,
+    WorkResult, connect, signal,
 };
 use tokio::time::sleep;
 
@@ -84,7 +84,7 @@ async fn take_turns(node: &Node) -> WorkResult {
 }
 
 async fn lead(node: &Node) -> WorkResult {
-    let election = node.election(ElectionConfig::new("leader").on_error(OnError::Stop));
+    let election = node.election("leader");
     let terms = election.run(|term| async move {
         let _work = Work::begin("leader", term.token()?)?;
         term.draining().await;
