@@ -321,6 +321,7 @@ impl Election {
                 survives_restarts: self.inner.config.survive_restarts,
                 changed: self.inner.changed.clone(),
                 persistence: (patience == Patience::Wait).then(|| Persistence::new(recovery)),
+                refused: None,
             };
             // The voter stops campaigning when this call returns or is canceled.
             let _candidacy = votes.map(|votes| votes.campaign(config.floor));

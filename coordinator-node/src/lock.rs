@@ -1,6 +1,7 @@
 //! Distributed locks with fencing tokens. Semaphores, read-write locks and multi-locks are modes of
 //! [`Lock`] that differ only in which leases they acquire.
 
+mod batch;
 mod gate;
 mod keys;
 pub(crate) mod lines;

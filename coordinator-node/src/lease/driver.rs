@@ -319,6 +319,9 @@ impl Driver {
         }
         if self.state.is_none() && matches!(event, Event::Held { .. } | Event::Failed { .. }) {
             self.context.admission.record_wait();
+            if let Some(refused) = &self.config.refused {
+                refused.cancel();
+            }
         }
 
         let outcome = match event {

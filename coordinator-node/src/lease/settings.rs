@@ -8,6 +8,7 @@ use coordinator_core::machine::lease::Patience;
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{BoxError, FencingToken, Key, MemberId};
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use crate::runtime::active_work::WorkKind;
 use crate::runtime::recovery::Recovery;
@@ -34,6 +35,8 @@ pub(crate) struct CampaignConfig {
     pub(crate) changed: Arc<Notify>,
     /// Set for long-running work, which outlasts a rejection.
     pub(crate) persistence: Option<Arc<Persistence>>,
+    /// Canceled once a request is refused or fails, which means that the campaign has to wait.
+    pub(crate) refused: Option<CancellationToken>,
 }
 
 /// What a campaign shares with the one that replaces it after a rejection.

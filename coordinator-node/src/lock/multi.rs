@@ -7,17 +7,16 @@ use coordinator_backend_kit::__private::Precompiled;
 use coordinator_core::__private::excerpt;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::{FencingToken, Key};
+use futures_util::FutureExt as _;
 
+use super::batch::{Prefix, take_free};
 use super::keys::LOCK;
 use super::methods::impl_lock_methods;
 use super::request::Request;
 use super::{Lock, LockConfig, LockGuard, Mode};
 use crate::errors::{AcquireError, NotHeldError};
-use crate::lease::{CampaignResult, HeldLease, LeaseView, Role, impl_lease_guard};
+use crate::lease::{CampaignResult, LeaseView, Role, impl_lease_guard};
 use crate::node::inner::NodeInner;
-
-/// How many locks are requested together. More could time out on a store that doesn't batch them.
-const BATCH: usize = 64;
 
 /// A handle to several [`Lock`]s that are held as one. Cheap to clone.
 ///
@@ -125,13 +124,20 @@ pub(super) fn acquire<'f>(
             .collect::<Result<Vec<_>, _>>()?;
         let keys = keys(lock, configs);
         let attempt = || async {
-            let mut held = match patience {
-                Patience::Wait if count > 1 => take_free(&requests, &keys).await,
+            let Prefix { mut held, mut waiting } = match patience {
+                Patience::Wait if count > 1 => {
+                    let locks = requests.iter().zip(&keys).enumerate();
+                    let configs = locks.map(|(index, (request, key))| {
+                        request.campaign_config(key, role(index, count), patience)
+                    });
+                    take_free(&requests[0], configs.collect()).await?
+                }
                 // Two single attempts could each win part of a batch, and then both give up.
-                Patience::Wait | Patience::Once => Vec::new(),
+                Patience::Wait | Patience::Once => Prefix::default(),
             };
             for (index, (request, key)) in requests.iter().zip(&keys).enumerate().skip(held.len()) {
-                let campaign = request.campaign(key, role(index, count), patience);
+                let start = || request.campaign(key, role(index, count), patience).boxed();
+                let campaign = waiting.take().unwrap_or_else(start);
                 let Some(lease) = request.while_holding(&held, campaign).await? else {
                     request.release(held).await;
                     return Ok(None);
@@ -150,26 +156,4 @@ pub(super) fn acquire<'f>(
 /// The work only starts with the last lock (Q7).
 fn role(index: usize, count: usize) -> Role {
     if index + 1 == count { Role::Work } else { Role::Part }
-}
-
-/// Requests the locks together, without queuing, and returns those before the first one that isn't
-/// granted. The later ones are released, because waiting with them could deadlock (Q10).
-async fn take_free(requests: &[Request<'_>], keys: &[Key]) -> Vec<HeldLease> {
-    let mut campaigns = requests.iter().zip(keys).enumerate().map(|(index, (request, key))| {
-        request.campaign(key, role(index, keys.len()), Patience::Once)
-    });
-    // The last lock counts as running work, which a shutdown would wait for.
-    let draining = &requests[0].context.draining;
-    let mut held = Vec::new();
-    while held.len() < keys.len() && !draining.is_cancelled() {
-        let batch: Vec<_> = campaigns.by_ref().take(BATCH).collect();
-        for campaign in batch {
-            // If an error persists, the caller's own request reports it.
-            let Some(Ok(Some(lease))) = draining.run_until_cancelled(campaign).await else {
-                return held;
-            };
-            held.push(lease);
-        }
-    }
-    held
 }

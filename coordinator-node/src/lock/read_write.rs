@@ -138,20 +138,23 @@ async fn enter_behind_readers(request: &Request<'_>) -> CampaignResult {
 
 /// Acquires a slot while holding the gate. Only a caller that is willing to wait has a `turn`.
 async fn take_reader_slot(request: &Request<'_>, turn: Option<&Turn<'_>>) -> CampaignResult {
-    let slots = reader_slots(request.lock);
+    let mut slots = reader_slots(request.lock);
+    let start = request.context.fork_random().random_range(0..slots.len());
     if !turn.is_some_and(Turn::has_others) {
         // Most slots are usually free, so guess one before reading them all.
-        let guess = &slots[request.context.fork_random().random_range(0..slots.len())];
-        match request.campaign(guess, Role::Slot, Patience::Once).await {
+        match request.campaign(&slots[start], Role::Slot, Patience::Once).await {
             // A former reader's transaction may be blocking just this slot (F3).
             Ok(None) | Err(AcquireError::Unavailable { .. }) => {}
             result => return result,
         }
     }
-    let holders = request.holders(&slots).await?;
+    let mut holders = request.holders(&slots).await?;
     let Some(turn) = turn else {
         return request.first_available(&slots, &holders).await;
     };
+    // Start after the guess. If every turn began at the same slot, each would meet a blocked one.
+    slots.rotate_left(start + 1);
+    holders.rotate_left(start + 1);
     request.share(turn, &slots, &holders);
     wait_for_slot(request, &slots, holders).await
 }

@@ -56,10 +56,19 @@ impl<'a> Request<'a> {
         role: Role,
         patience: Patience,
     ) -> impl Future<Output = CampaignResult> + use<> {
+        campaign(self.context, self.store, self.campaign_config(key, role, patience))
+    }
+
+    pub(super) fn campaign_config(
+        &self,
+        key: &Key,
+        role: Role,
+        patience: Patience,
+    ) -> CampaignConfig {
         let lock = self.lock;
         // Lock names often contain IDs, so their cardinality is too high for a label.
         let label = if role.is_internal() { "lock-queue" } else { lock.mode.kind() };
-        let config = CampaignConfig {
+        CampaignConfig {
             key: key.clone(),
             kind: WorkKind::Lock,
             role,
@@ -75,8 +84,8 @@ impl<'a> Request<'a> {
             survives_restarts: lock.config.survive_restarts && role != Role::Queue,
             changed: Arc::default(),
             persistence: None,
-        };
-        campaign(self.context, self.store, config)
+            refused: None,
+        }
     }
 
     /// Sends a request that neither starts nor ends a lease. `key` is only used in errors.

@@ -1,12 +1,15 @@
 //! Several locks as one.
 
+use std::collections::BTreeSet;
 use std::future::pending;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordinator_intercept::{Action, Call, intercept};
 use coordinator_node::{
     LeaseGuard, LockConfig, LostCause, Node, NotHeldError, RunError, WorkResult,
 };
+use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
 
 use super::{granted, leases, two_nodes, waiting};
@@ -133,4 +136,37 @@ async fn one_of_two_racing_single_attempts_succeeds() {
     store.link("b").delay(Duration::from_millis(8));
     let attempts = [&a, &b].map(|node| node.locks(["x", "y"]).try_acquire());
     assert_eq!(try_join_all(attempts).await.unwrap().iter().flatten().count(), 1);
+}
+
+/// Q10.
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_is_no_longer_polled_gives_up_the_later_locks() {
+    let (_store, a, b) = two_nodes().await;
+    let _x = b.lock("x").acquire().await.unwrap();
+    let mut all = Box::pin(a.locks(["x", "y"]).acquire());
+    assert!(all.as_mut().now_or_never().is_none());
+    pass(0.1).await;
+    drop(within(0.1, b.lock("y").acquire()).await.unwrap());
+}
+
+/// Q10. A second claim would wait for any grant that the first one left behind (F3).
+#[tokio::test(start_paused = true)]
+async fn a_waiter_keeps_its_claim_on_the_lock_that_was_refused() {
+    let (store, _, b) = two_nodes().await;
+    let claims = Arc::new(Mutex::new(BTreeSet::new()));
+    let seen = claims.clone();
+    let observed = intercept(store.connect("c"), move |call| {
+        if let Call::Acquire(claim) = call
+            && claim.key.as_str().ends_with("/x")
+        {
+            seen.lock().unwrap().insert(claim.id);
+        }
+        Action::Forward
+    });
+    let c = Node::builder("test").member("c").backend(observed).start().await.unwrap();
+    let x = b.lock("x").acquire().await.unwrap();
+    let all = waiting(c.locks(["x", "y"]).acquire()).await;
+    drop(x);
+    drop(granted(0.1, all).await);
+    assert_eq!(claims.lock().unwrap().len(), 1);
 }

@@ -1,9 +1,12 @@
 //! Read-write locks.
 
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use coordinator_intercept::{Action, Call, intercept};
-use coordinator_node::{Node, RwLock};
+use coordinator_node::{LeaseGuard, Node, RwLock};
 use futures_util::future::{join_all, try_join_all};
 
 use super::{granted, two_nodes, waiting};
@@ -96,8 +99,11 @@ async fn a_writer_that_lost_the_gate_checks_for_readers_again() {
 #[tokio::test(start_paused = true)]
 async fn a_shared_turn_keeps_the_gate_until_every_slot_is_granted() {
     let (store, a, _) = two_nodes().await;
-    let slow_slot = intercept(store.connect("c"), |call| match call {
-        Call::Acquire(claim) if claim.key.as_str().ends_with("index/1") => {
+    let slots = AtomicUsize::new(0);
+    let slow_slot = intercept(store.connect("c"), move |call| match call {
+        Call::Acquire(claim)
+            if claim.key.as_str().contains("index/") && slots.fetch_add(1, Relaxed) == 1 =>
+        {
             Action::Delay(Duration::from_secs(2))
         }
         _ => Action::Forward,
@@ -133,4 +139,19 @@ async fn readers_that_keep_overlapping_do_not_starve_a_writer() {
         _ = join_all((0..100).map(keep_reading)) => {}
         writer = write => drop(writer),
     }
+}
+
+/// Q9. Otherwise, a slot that an open transaction blocks (F3) would delay every turn.
+#[tokio::test(start_paused = true)]
+async fn shared_turns_do_not_all_use_the_same_slots() {
+    let (_store, a, _) = two_nodes().await;
+    let mut slots = BTreeSet::new();
+    for _ in 0..10 {
+        let readers = [(); 2].map(|()| a.rw_lock("index").read().acquire());
+        for held in try_join_all(readers).await.unwrap() {
+            slots.insert(held.lease().unwrap().key.clone());
+            held.release().await.unwrap();
+        }
+    }
+    assert!(slots.len() > 4, "{slots:?}");
 }

@@ -240,6 +240,7 @@ impl Driver {
             survives_restarts: false,
             changed: Arc::default(),
             persistence: Some(Persistence::new(recovery)),
+            refused: None,
         };
 
         let elected = keep_campaigning(self.context.clone(), self.locks.clone(), config);

@@ -6,6 +6,7 @@ const GATE: &str = "coordinator-node/src/lock/gate.rs";
 const LEASE_RECORD: &str = "coordinator-core/src/rules/lease_record.rs";
 const LEASE_SET: &str = "coordinator-node/src/lease/state/set.rs";
 const MULTI: &str = "coordinator-node/src/lock/multi.rs";
+const BATCH: &str = "coordinator-node/src/lock/batch.rs";
 const READ_WRITE: &str = "coordinator-node/src/lock/read_write.rs";
 const SEMAPHORE: &str = "coordinator-node/src/lock/semaphore.rs";
 
@@ -103,8 +104,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["Q10"],
         description: "A multi-lock keeps a later lock from its batch while it waits for an earlier one.",
         caught_by: &["NO-STARVATION"],
-        edits: &[expression(MULTI, "Patience::Once", "Patience::Wait")
-            .within("request.campaign(key, role(index, keys.len()), Patience::Once)")],
+        edits: &[expression(BATCH, "refused.clone()", "CancellationToken::new()")],
     },
     Mutant {
         name: "locks-lost-separately",

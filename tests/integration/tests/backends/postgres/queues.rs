@@ -19,7 +19,8 @@ create function {schema}.slow_commit() returns trigger language plpgsql
 create constraint trigger slow_commit after insert or update of token on {schema}.row_lease
     deferrable initially deferred for each row execute function {schema}.slow_commit()";
 
-/// P19. Every process reacquires at once, so a grant is nearly always committing.
+/// P19. Every process reacquires at once, so a grant is nearly always committing. The last one
+/// requests two locks in a batch (Q10).
 #[tokio::test]
 async fn with_slow_commits_no_waiter_is_overtaken_more_than_once() -> anyhow::Result<()> {
     const TURNS: usize = 6;
@@ -39,7 +40,8 @@ async fn with_slow_commits_no_waiter_is_overtaken_more_than_once() -> anyhow::Re
         grants.subscribe().wait_for(|grants| grants.len() >= process).await.unwrap();
         for _ in 0..TURNS {
             let earlier = grants.borrow().len();
-            let held = node.lock("x").acquire().await.unwrap();
+            let names: &[&str] = if process == 2 { &["x", "y"] } else { &["x"] };
+            let held = node.locks(names.iter().copied()).acquire().await.unwrap();
             let meanwhile: Vec<usize> = grants.borrow()[earlier..].to_vec();
             // Each other process may have asked before us, but only for its first grant.
             let overtakes = meanwhile.len() - BTreeSet::from_iter(&meanwhile).len();
