@@ -86,6 +86,9 @@ pub(crate) enum Operation {
         lease: Option<Handle>,
         /// How many items are still in the buffer. Unless that is zero, no more are returned.
         unread: usize,
+        /// How many batches the host has buffered, so that it gets one again if a signal handler's
+        /// exception dropped it. Python only.
+        batches: Option<u64>,
     },
 }
 

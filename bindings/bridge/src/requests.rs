@@ -17,7 +17,7 @@ use crate::freezes::Freezes;
 use crate::metrics::Metrics;
 use crate::protocol::{Call, Connect, Operation, Source};
 use crate::session::Session;
-use crate::streams::{Stream, topic};
+use crate::streams::{Buffer, Item, Stream, topic};
 use crate::table::{Handle, new_handle};
 use crate::{fence, json, locks, logs, queries, services};
 
@@ -33,9 +33,10 @@ pub(crate) fn start(
     let id = new_handle();
     let canceled = CancellationToken::new();
     session.operations.insert(id, canceled.clone());
-    // On the host's thread, these two happen in the order of its requests.
+    // On the host's thread, these happen in the order of its requests.
     match operation {
-        Operation::Close | Operation::StopServices { .. } => session.stops.add(),
+        Operation::Close => session.stops.add_close(),
+        Operation::StopServices { .. } => session.stops.add(),
         Operation::Next { stream, lease: Some(_), .. } => {
             if let Some(stream) = session.streams.get(stream) {
                 stream.slice.renew(&session.stops);
@@ -130,18 +131,36 @@ async fn run(
             let stream = Box::pin(Stream::open(&node, &session.leases, source)).await?;
             session.streams.insert(id, Arc::new(stream)).into()
         }
-        Operation::Next { stream, lease, unread } => {
-            if let Some(stream) = session.streams.get(stream) {
-                let held = lease.map(|lease| session.leases.get(lease)).transpose()?;
-                if let Some(batch) = stream.next(held.as_deref(), unread).await? {
-                    let (items, payloads) = batch.into_iter().unzip();
-                    return Ok((Value::Array(items), payloads));
-                }
-            }
-            Value::Null
+        Operation::Next { stream, lease, unread, batches } => {
+            let Some(batch) =
+                next_batch(session, stream, lease, Buffer { unread, batches }).await?
+            else {
+                return Ok((Value::Null, Vec::new()));
+            };
+            let (items, payloads) = batch.into_iter().unzip();
+            return Ok((Value::Array(items), payloads));
         }
     };
     Ok((value, Vec::new()))
+}
+
+async fn next_batch(
+    session: &Session,
+    stream: Handle,
+    lease: Option<Handle>,
+    buffer: Buffer,
+) -> Result<Option<Vec<Item>>, Error> {
+    let Some(stream) = session.streams.get(stream) else {
+        return Ok(None);
+    };
+    let held = lease.map(|lease| session.leases.get(lease)).transpose()?;
+    // This request can overtake the shutdown on its way to the lease.
+    if let Some(held) = &held
+        && session.stops.is_closing()
+    {
+        held.draining().await?;
+    }
+    stream.next(held.as_deref(), buffer).await
 }
 
 #[expect(clippy::unit_arg, reason = "`()` converts to null")]

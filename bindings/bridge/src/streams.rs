@@ -24,7 +24,14 @@ const LIST_WITH_START: &str = "a list of topics can't have a start position, bec
      belongs to one topic; subscribe to each topic separately to replay its messages";
 
 /// A description and a payload, which is empty unless the item is a message.
-type Item = (Value, Bytes);
+pub(crate) type Item = (Value, Bytes);
+
+/// What the host says about its buffer. See `Operation::Next`.
+#[derive(Clone, Copy)]
+pub(crate) struct Buffer {
+    pub(crate) unread: usize,
+    pub(crate) batches: Option<u64>,
+}
 
 pub(crate) struct Stream {
     reader: Reader,
@@ -33,9 +40,32 @@ pub(crate) struct Stream {
 }
 
 enum Reader {
-    Items(Mutex<Fuse<BoxStream<'static, Item>>>),
+    Items(Mutex<Items>),
     /// Ends with its own lease.
     Consumer(Consumer),
+}
+
+struct Items {
+    source: Fuse<BoxStream<'static, Item>>,
+    sent: u64,
+    /// The last batch, if the host counts them.
+    last: Vec<Item>,
+}
+
+impl Items {
+    /// Cancel safe.
+    async fn next(&mut self, received: Option<u64>) -> Option<Vec<Item>> {
+        if received.is_some_and(|received| received < self.sent) {
+            return Some(self.last.clone());
+        }
+        self.last.clear();
+        let batch = self.source.by_ref().ready_chunks(MAX_BATCH).next().await?;
+        self.sent += 1;
+        if received.is_some() {
+            self.last.clone_from(&batch);
+        }
+        Some(batch)
+    }
 }
 
 impl Stream {
@@ -88,21 +118,22 @@ impl Stream {
                 vacancy.chain(terms(node, config)).boxed()
             }
         };
-        Ok(Self::new(Reader::Items(Mutex::new(items.fuse())), closed))
+        let items = Items { source: items.fuse(), sent: 0, last: Vec::new() };
+        Ok(Self::new(Reader::Items(Mutex::new(items)), closed))
     }
 
     fn new(reader: Reader, closed: CancellationToken) -> Self {
         Self { reader, slice: TimeSlice::default(), closed }
     }
 
-    /// Returns the items to add to the host's `unread` ones, or `None` if the stream has ended or the
+    /// Returns the items to add to the host's buffer, or `None` if the stream has ended or the
     /// lease's work should drain.
     pub(crate) async fn next(
         &self,
         lease: Option<&HeldLease>,
-        unread: usize,
+        buffer: Buffer,
     ) -> Result<Option<Vec<Item>>, Error> {
-        let batch = self.closed.run_until_cancelled(self.read(unread));
+        let batch = self.closed.run_until_cancelled(self.read(buffer));
         let batch = match (&self.reader, lease) {
             (Reader::Items(_), Some(lease)) => lease.until_drain(batch).await?.flatten(),
             // A consumer must save its position even during a drain.
@@ -129,12 +160,10 @@ impl Stream {
         }
     }
 
-    async fn read(&self, unread: usize) -> Result<Option<Vec<Item>>, Error> {
+    async fn read(&self, Buffer { unread, batches }: Buffer) -> Result<Option<Vec<Item>>, Error> {
         Ok(match &self.reader {
             Reader::Items(_) if unread > 0 => Some(Vec::new()),
-            Reader::Items(items) => {
-                items.lock().await.by_ref().ready_chunks(MAX_BATCH).next().await
-            }
+            Reader::Items(items) => items.lock().await.next(batches).await,
             Reader::Consumer(consumer) => {
                 let batch = Box::pin(consumer.next(unread)).await?;
                 batch.map(|batch| batch.into_iter().map(json::incoming).collect())

@@ -4,7 +4,7 @@
 //! service's other threads take their turns.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::table::lock;
@@ -15,15 +15,28 @@ const LENGTH: Duration = Duration::from_millis(5);
 /// Counts the host's requests to close the node or stop a service. They only take effect on the
 /// node's thread, so each one ends every slice.
 #[derive(Default)]
-pub(crate) struct Stops(AtomicU64);
+pub(crate) struct Stops {
+    count: AtomicU64,
+    is_closing: AtomicBool,
+}
 
 impl Stops {
     pub(crate) fn add(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
+        self.count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn add_close(&self) {
+        self.is_closing.store(true, Ordering::Relaxed);
+        self.add();
+    }
+
+    /// Returns whether every lease is about to drain, if it hasn't already.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.is_closing.load(Ordering::Relaxed)
     }
 
     fn count(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+        self.count.load(Ordering::Relaxed)
     }
 }
 

@@ -63,10 +63,8 @@ for (const loop of Object.keys(LOOPS)) {
 
   test(`a close finishes only the current message of ${loop}`, async t => {
     const node = await withBacklog(t)
-    const { seen, ended } = read(node, loop, (number, _, shard) => {
-      if (number !== 2) return
-      void node.close()
-      while (!shard.draining);
+    const { seen, ended } = read(node, loop, number => {
+      if (number === 2) void node.close()
     })
     await ended
     assert.deepEqual(seen, numbers(2))

@@ -138,11 +138,9 @@ async def test_a_drain_finishes_only_the_current_message(app, url, loop, last):
 
 @each_loop
 async def test_a_shutdown_finishes_only_the_current_message(app, loop):
-    def handle(shard, number):
+    def handle(_, number):
         if number == 2:
             app.node.drain()
-            while not shard.draining:
-                pass
 
     assert await app.read(loop, handle) == "drained"
     assert app.seen == numbers(2)
@@ -198,6 +196,39 @@ def test_a_consumer_fails_instead_of_skipping_what_an_interrupted_read_has_dropp
         return first(shard) - int(current.text)
 
     assert on_shard(url, work) == 0
+
+
+@pytest.mark.parametrize("is_tied", [False, True])
+@pytest.mark.parametrize("step", ["request", "conversion"])
+def test_a_subscription_loses_no_batch_to_an_interrupted_read(url, monkeypatch, is_tied, step):
+    with sync.Node(url, group="test") as node, node.lock("orders") as held:
+        orders = node.subscribe("orders", oldest=True)
+        if is_tied:
+            held.until_drain(orders)
+        owner, name = (orders._session, "start") if step == "request" else (orders, "_convert")
+        original = getattr(owner, name)
+
+        def interrupted(*args):
+            monkeypatch.undo()
+            original(*args)
+            raise KeyboardInterrupt
+
+        monkeypatch.setattr(owner, name, interrupted)
+        with pytest.raises(KeyboardInterrupt):
+            orders.get()
+        assert [int(orders.get(DEADLINE).text) for _ in range(COUNT)] == numbers(COUNT - 1)
+
+
+def test_a_buffered_message_never_times_out(url):
+    with sync.Node(url, group="test") as node, node.lock("orders") as held:
+        orders = held.until_drain(node.subscribe("orders", oldest=True))
+        while orders.get() and not orders._items:
+            pass
+        # Stopping a service ends every time slice, so the next read asks the node's thread.
+        node.election("other")(lambda term: term.wait_for_drain())
+        node.stop_service("other")
+        buffered = orders._items[0]
+        assert orders.get(0) is buffered
 
 
 def test_unread_messages_stay_for_the_next_blocking_loop(url):

@@ -28,6 +28,7 @@ class BaseStream(Generic[SessionT, T]):
         request, self._convert = source
         self._session = session
         self._items: deque[T] = deque()
+        self._batches = 0
         self._reading: Operation | None = None
         self._lease: BaseLease[SessionT] | None = None
         self._is_open = False
@@ -53,8 +54,10 @@ class BaseStream(Generic[SessionT, T]):
             read, self._reading = self._reading, None
             if (items := read.result()) is None:
                 self.close()
-            else:
-                self._items.extend(map(self._convert, items, read.payloads))
+            elif items:
+                # If a signal handler raises before this assignment, the bridge resends the batch.
+                batch = deque(map(self._convert, items, read.payloads))
+                self._items, self._batches = batch, self._batches + 1
         if not self._is_open:
             self._items.clear()  # Another thread may have closed the stream while we added them.
             return None
@@ -79,7 +82,10 @@ class BaseStream(Generic[SessionT, T]):
 
     def _read(self) -> Operation:
         lease = self._lease._handle if self._lease else None
-        request = encode("next", stream=self._opened.id, lease=lease, unread=len(self._items))
+        unread, batches = len(self._items), self._batches
+        request = encode(
+            "next", stream=self._opened.id, lease=lease, unread=unread, batches=batches
+        )
         self._reading = self._session.start(request)
         return self._reading
 

@@ -73,8 +73,10 @@ class Stream(BaseStream["ThreadSession", T]):
                 return loss
             if not (operation := operation or self._advance()):
                 return None
+            # An item that has arrived only waits for the lease's check, which isn't a timeout.
+            limit = None if self._items else timeout
             with self._session.inactive(self._lease) if self._lease else nullcontext():
-                self._session.wait_for_any([operation, *(it._lost for it in held)], timeout)
+                self._session.wait_for_any([operation, *(it._lost for it in held)], limit)
 
 
 class Reopening(Generic[T]):
