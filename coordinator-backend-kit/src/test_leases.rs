@@ -10,8 +10,8 @@ use crate::virtual_time::is_time_virtual;
 
 /// Why a lease from the in-memory store can't fence a transaction.
 pub const MEMORY_CANNOT_FENCE: &str = "the in-memory store can't protect a transaction, so connect \
-    the node to this database; only `fence` accepts such a lease, and only in a test that Cargo \
-    started or whose clock is paused";
+    the node to this database; `fence` and `fenced_transaction` only accept an in-memory lease in a \
+    test that Cargo started or whose clock is paused";
 
 /// Returns whether this is the in-memory store's default name, or a name derived from it.
 pub fn is_memory_store(store: &StoreId) -> bool {
@@ -34,17 +34,17 @@ pub fn skips_fence(lease: &Lease) -> bool {
 }
 
 /// Cargo also builds programs in `deps`, and a deployment could run that file, so its path alone
-/// isn't enough. `cargo run` sets the variable too, but runs a copy outside `deps`.
+/// isn't enough. `cargo run` sets the variable too, but runs a copy without the hash.
 fn is_cargo_test() -> bool {
     env::var_os("CARGO_MANIFEST_DIR").is_some() && is_test_binary()
 }
 
-/// Cargo runs tests from files named like `deps/api-0123456789abcdef`.
+/// Cargo runs tests from files named like `deps/api-0123456789abcdef`, or the same in `examples`.
 pub fn is_test_binary() -> bool {
     let path = env::current_exe().unwrap_or_default();
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
     let is_hash =
         |text: &str| text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    path.parent().is_some_and(|folder| folder.ends_with("deps"))
+    path.parent().is_some_and(|folder| folder.ends_with("deps") || folder.ends_with("examples"))
         && name.rsplit_once('-').is_some_and(|(_, hash)| is_hash(hash))
 }

@@ -378,6 +378,7 @@ fn why_not_durable(topic: &Topic) -> &'static str {
         "a channel's messages aren't stored; use a topic instead"
     } else {
         "the bus isn't durable; add `durable=true` to this process's URL (MySQL, SQLite and \
-         Kubernetes have no durable messages), or use a custom bus that can replay messages"
+         Kubernetes have no durable messages); a custom or wrapped bus must report `durable()` in \
+         its `capabilities`"
     }
 }
