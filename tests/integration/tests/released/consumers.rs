@@ -3,8 +3,11 @@
 //! The recorder in `tests/data/record` compiles this file against the release, so the tests continue
 //! the same consumers that wrote the data.
 
+use std::future::pending;
+use std::time::Duration;
+
 use coordinator_core::{BoxError, Topic};
-use coordinator_node::__private::consume_with_json_checkpoint;
+use coordinator_node::__private::ReadAhead;
 use coordinator_node::postgres::{BatchConfig, EventTable};
 use coordinator_node::{
     Incoming, Node, OnError, OwnedShard, RunError, ShardConfig, Sharding, WorkResult,
@@ -37,7 +40,7 @@ pub(crate) async fn consume_topic(url: &str, count: usize) -> Result<Vec<Event>,
         tasks.spawn(sharding(&node, name, shards).run(async move |shard| {
             let mut orders = match name {
                 "shipping" => shard.consume(&ORDERS).await?,
-                "billing" => consume_with_json_checkpoint(&shard, &ORDERS).await?,
+                "billing" => return consume_like_the_bindings(&shard, name, &sender).await,
                 _ => shard.consume_sharded(&sharded).await?,
             };
             while let Some(incoming) = orders.next().await? {
@@ -50,6 +53,24 @@ pub(crate) async fn consume_topic(url: &str, count: usize) -> Result<Vec<Event>,
         }));
     }
     collect(node, tasks, events, count).await
+}
+
+async fn consume_like_the_bindings(
+    shard: &OwnedShard,
+    name: &str,
+    sender: &UnboundedSender<Event>,
+) -> WorkResult {
+    let mut orders = ReadAhead::open(shard, &Topic::named(ORDERS.name()), Duration::ZERO).await?;
+    while let Some(batch) = orders.fetch(shard, pending()).await? {
+        let [Incoming::Message(order)] = &batch[..] else {
+            return Err(format!("unexpected {batch:?}").into());
+        };
+        if !orders.advance(shard) {
+            return Err("a fetched message cannot start".into());
+        }
+        sender.send((name.to_owned(), String::from_utf8(order.payload.to_vec())?))?;
+    }
+    Ok(())
 }
 
 /// Creates the table `events` in a new schema, with the IDs 1 to `rows`.
