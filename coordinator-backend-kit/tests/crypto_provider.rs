@@ -1,5 +1,6 @@
 //! Runs the built-in crypto provider against a server that uses rustls's own.
 #![allow(clippy::unwrap_used, reason = "test code")]
+#![expect(deprecated, reason = "the built-in provider uses ring, so that is its reference")]
 
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;

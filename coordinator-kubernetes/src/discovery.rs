@@ -92,10 +92,11 @@ fn load(
     let mut file = path.map_or_else(read_default, Kubeconfig::read_from)?;
     let context = context.or(file.current_context.take());
     file.current_context.clone_from(&context);
-    let has_proxy = configured_proxy(&file).is_some();
+    let proxy = configured_proxy(&file).and_then(|url| url.parse().ok());
     let mut config = Config::try_from(file)?;
-    if !has_proxy && bypasses_proxy(&config.cluster_url) {
-        config.proxy_url = None;
+    // Like kubectl, and unlike kube, use the kubeconfig's own proxy whatever `NO_PROXY` says.
+    if proxy.is_some() || bypasses_proxy(&config.cluster_url) {
+        config.proxy_url = proxy;
     }
     Ok((config, context))
 }
@@ -118,7 +119,8 @@ fn configured_proxy(file: &Kubeconfig) -> Option<&String> {
     cluster.cluster.as_ref()?.proxy_url.as_ref()
 }
 
-/// kube applies `HTTPS_PROXY` to every server, whereas kubectl exempts loopback and `NO_PROXY`.
+/// kubectl exempts loopback and `NO_PROXY` from `HTTPS_PROXY`. kube only exempts the latter, and only
+/// with a proxy feature.
 fn bypasses_proxy(server: &Uri) -> bool {
     let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost"
@@ -167,4 +169,34 @@ fn bad_kubeconfig(error: &KubeconfigError) -> ConnectError {
         }
         other => other.to_string(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{self, Command};
+    use std::{fs, thread};
+
+    use super::*;
+
+    const KUBECONFIG: &str = "
+        current-context: a
+        contexts: [{name: a, context: {cluster: a}}]
+        clusters: [{name: a, cluster: {server: 'https://127.0.0.1:1', proxy-url: 'http://127.0.0.1:2/'}}]";
+
+    /// Runs itself again to set the variable.
+    #[test]
+    fn no_proxy_does_not_override_the_kubeconfig() {
+        if env::var("NO_PROXY").ok().as_deref() != Some("*") {
+            let mut again = Command::new(env::current_exe().unwrap());
+            again.args(["--exact", thread::current().name().unwrap()]).env("NO_PROXY", "*");
+            let output = again.output().unwrap();
+            assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+            return;
+        }
+        let path = env::temp_dir().join(format!("coordinator-kubeconfig-{}", process::id()));
+        fs::write(&path, KUBECONFIG).unwrap();
+        let loaded = load(Some(&path), None);
+        fs::remove_file(path).unwrap();
+        assert_eq!(loaded.unwrap().0.proxy_url.unwrap(), "http://127.0.0.1:2/");
+    }
 }

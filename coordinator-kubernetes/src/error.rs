@@ -107,7 +107,7 @@ pub(crate) fn from_transport(error: &kube::Error, server: &str) -> BoxError {
     if let Some(error) = find::<AuthError>(error) {
         return unavailable(login_refused(error));
     }
-    let reason = causes(error).last().map(ToString::to_string).unwrap_or_default();
+    let reason = causes(error).last().map_or_default(ToString::to_string);
     if !find(error).is_some_and(hyper_util::client::legacy::Error::is_connect) {
         return format!("lost the connection to {server}: {reason}").into();
     }
@@ -118,11 +118,12 @@ pub(crate) fn from_transport(error: &kube::Error, server: &str) -> BoxError {
 }
 
 /// Describes a failure to obtain credentials. kube's messages quote a credential plugin's
-/// environment and output, which can contain secrets.
+/// output, which can contain secrets.
 pub(crate) fn login_refused(error: &AuthError) -> LoginRefused {
     LoginRefused::new(match error {
-        AuthError::AuthExecRun { status, out, .. } => format!(
-            "the kubeconfig's credential plugin failed ({status}): {}",
+        AuthError::AuthExecRun { out, .. } => format!(
+            "the kubeconfig's credential plugin failed ({}): {}",
+            out.status,
             excerpt(String::from_utf8_lossy(&out.stderr).trim())
         ),
         AuthError::InvalidBearerToken(_) => {

@@ -32,7 +32,7 @@ pub(crate) fn to_entry(mut lease: Lease) -> serde_json::Result<Entry> {
     lease.metadata.managed_fields = None;
     let revision = Revision(serde_json::to_vec(&lease)?.into());
     let is_foreign = value.is_none() || !is_stamped(&lease);
-    let mut entry = Entry::new(revision, value.map(decode).unwrap_or_default().into());
+    let mut entry = Entry::new(revision, value.map_or_default(decode).into());
     entry.foreign_holder = is_foreign.then(|| holder(lease.spec.unwrap_or_default()));
     Ok(entry)
 }

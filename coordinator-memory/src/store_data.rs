@@ -110,7 +110,7 @@ impl StoreData {
     }
 
     pub(crate) fn versions(&self, group: &Group) -> Versions {
-        self.groups.get(group).map(GroupRecord::versions).unwrap_or_default()
+        self.groups.get(group).map_or_default(GroupRecord::versions)
     }
 
     pub(crate) fn document(&self, group: &Group, keyspace: &Keyspace) -> Option<StoredDocument> {

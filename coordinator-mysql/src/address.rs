@@ -96,7 +96,7 @@ impl Address {
     /// checkpoints.
     pub(crate) fn checkpoint(group: &Group, keyspace: &Keyspace, shard: Option<ShardId>) -> Self {
         let scope = Key::scoped(group, "shard", keyspace.as_str());
-        let name = shard.map(|shard| shard.to_string()).unwrap_or_default();
+        let name = shard.map_or_default(|shard| shard.to_string());
         Self::new("checkpoint", scope.as_str(), &name)
     }
 

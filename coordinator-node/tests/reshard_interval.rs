@@ -60,7 +60,7 @@ async fn a_crash_loop_leaves_the_other_members_most_of_every_interval() {
         let [healthy, _other] = settled_pair(&store).await;
         let looping = store.clone();
         let crash_loop = tokio::spawn(async move {
-            for life in 0.. {
+            for life in 0..=u32::MAX {
                 let name = format!("looping-{life}");
                 let worker = Worker::start(&looping, &name).await;
                 pass(2.0).await;

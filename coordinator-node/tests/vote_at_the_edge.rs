@@ -69,7 +69,7 @@ impl Interceptor for Faulty {
 
     async fn next_event(&self, feed: &mut dyn Feed) -> Option<FeedEvent> {
         let drop = |left: u32| left.checked_sub(1);
-        if self.flood.fetch_update(Ordering::Relaxed, Ordering::Relaxed, drop).is_ok() {
+        if self.flood.try_update(Ordering::Relaxed, Ordering::Relaxed, drop).is_ok() {
             return Some(FeedEvent::Malformed(BadFrame::new("rubbish")));
         }
         let event = feed.next().await;

@@ -112,8 +112,7 @@ impl AssignmentRequests for Assignments {
         // The store must keep the tombstones of all members listed in the document (G7). A document
         // in an unknown format is treated as listing no members.
         let members = Document::decode(Epoch::new(0), &swap.document)
-            .map(|document| document.members)
-            .unwrap_or_default();
+            .map_or_default(|document| document.members);
         let parameters: [&dyn Param; _] = [
             &keyspace_id(&swap.group, &swap.keyspace),
             &group_id(&swap.group),

@@ -94,7 +94,7 @@ struct KnownVersions {
 
 impl KnownVersions {
     fn new(cached: Option<KnownSince>) -> Self {
-        let versions = cached.as_ref().map(|(_, versions)| *versions).unwrap_or_default();
+        let versions = cached.as_ref().map_or_default(|(_, versions)| *versions);
         Self {
             identity: cached.as_ref().map(|(identity, _)| identity.to_string()),
             members: i64::from(versions.members),

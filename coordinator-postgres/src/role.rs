@@ -60,7 +60,7 @@ mod tests {
         let url = "postgres://h/db?schema=billing&max_ttl_seconds=7";
         let (unread, read) = (PostgresConfig::new(url), PostgresConfig::from_url(url)?);
         assert_eq!(role_sql(&unread, "app")?, role_sql(&read, "app")?);
-        assert!(crate::migration_sql(&unread)? == crate::migration_sql(&read)?);
+        assert_eq!(crate::migration_sql(&unread)?, crate::migration_sql(&read)?);
         // No process could connect to such a schema.
         let refused = crate::migration_sql(&read.max_ttl(std::time::Duration::ZERO));
         assert!(matches!(refused, Err(ConnectError::BadSetting { .. })));

@@ -143,7 +143,7 @@ impl AssignmentRequests for Requests {
 /// Returns the incarnations a document references, whose tombstones must be kept (G7). Returns an
 /// empty list if the document format is unknown.
 fn referenced_members(document: &Bytes) -> Vec<MemberLife> {
-    Document::decode(Epoch::new(0), document).map(|decoded| decoded.members).unwrap_or_default()
+    Document::decode(Epoch::new(0), document).map_or_default(|decoded| decoded.members)
 }
 
 /// Parses an `{epoch, document}` reply.

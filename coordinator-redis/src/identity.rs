@@ -277,8 +277,7 @@ impl IdentityCheck {
     /// Builds the trailing arguments that `identity.check` expects.
     pub(crate) fn args(&self, key: &Bytes, status: MaxTtlStatus) -> [Bytes; 9] {
         let state = self.state.lock();
-        let version =
-            state.identities.get(key).map(|identity| identity.version).unwrap_or_default();
+        let version = state.identities.get(key).map_or_default(|identity| identity.version);
         [
             state.max_ttl.as_millis().to_string().into(),
             state.lag.as_millis().to_string().into(),

@@ -88,8 +88,7 @@ impl Probe {
         let tag = self.names.own_tag();
         let own_channel = self.names.own_channel(rand::random());
         let mode = pubsub_mode::preferred(&self.client, &self.config, &self.settings)
-            .map(PubSubMode::name)
-            .unwrap_or_default();
+            .map_or_default(PubSubMode::name);
         let args = vec![mode.into(), "1".into(), tag.channel(), own_channel.clone()];
         let mut info = self.server_info(&tag, args).await?;
         pubsub_mode::check(info.pubsub_mode, &self.settings, &self.config)?;

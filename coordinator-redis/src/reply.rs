@@ -176,7 +176,7 @@ pub(crate) fn flag(is_set: bool) -> Bytes {
 
 /// Formats an optional number, using an empty string for `None`.
 pub(crate) fn or_empty(number: Option<impl ToString>) -> String {
-    number.map(|number| number.to_string()).unwrap_or_default()
+    number.map_or_default(|number| number.to_string())
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ impl ServerInfoQuery<'_> {
     ) -> Result<ServerInfo, StoreError> {
         let tag = self.names.own_tag();
         let keys = vec![tag.identity(), tag.key("rights", "")];
-        let mode = Bytes::from(self.preferred_mode.map(PubSubMode::name).unwrap_or_default());
+        let mode = Bytes::from(self.preferred_mode.map_or_default(PubSubMode::name));
         // A tool with default settings must not choose the mode for the fleet.
         let stores_mode = self.config.cleanup || !self.config.sharded;
         let args = [&[mode, flag(stores_mode)], channels].concat();

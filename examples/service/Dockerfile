@@ -1,5 +1,5 @@
 # From the repository root: docker build --file examples/service/Dockerfile --tag payments:0.1.0 .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --release --locked --package coordinator-service

@@ -125,7 +125,7 @@ fn run_store_bench(suite: &str, arguments: &[String]) -> Result<(), Error> {
     {
         command.env(KUBERNETES_BIN, programs.directory());
     }
-    if [PEERS, FLEET].contains(&suite) {
+    if [PEERS, FLEET, KUBERNETES].contains(&suite) {
         command.env("COORDINATOR_TEST_PEERS", build_peers()?);
     }
     let slows_flushes = suite == FLEET && cfg!(target_os = "linux");
@@ -216,7 +216,7 @@ impl Measurement {
                 (format!("≥ {}", rate(*limit)), Some(self.per_second() / limit))
             }
         };
-        let factor = factor.map(|factor| format!("{factor:.2}")).unwrap_or_default();
+        let factor = factor.map_or_default(|factor| format!("{factor:.2}"));
         let own_rate = match self.throughput {
             Some(Throughput::Elements(_)) => rate(self.per_second()),
             Some(Throughput::Bytes(_)) => format!("{:.2} GB/s", self.per_second() / 1e9),

@@ -203,7 +203,7 @@ pub(crate) fn run_until_one_prints(
     drop(sender);
     let found = started.map(|()| found.recv_timeout(limit).ok());
     children.iter_mut().zip(&*commands).try_for_each(|(child, command)| end(child, command))?;
-    let program = commands.first().map(line).unwrap_or_default();
+    let program = commands.first().map_or_default(line);
     let missing = || Error::Unexpected(format!("`{program}` did not print `{text}`"));
     println!("{}", found?.ok_or_else(missing)?);
     Ok(())

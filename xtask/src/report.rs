@@ -46,7 +46,7 @@ impl Steps {
     /// Prints the summary table. Returns an error listing any failed steps.
     pub(crate) fn finish(self) -> Result<(), Error> {
         let row = |name: &str, took, cpu: Option<Duration>, outcome: &str| {
-            let cpu = cpu.map(seconds).unwrap_or_default();
+            let cpu = cpu.map_or_default(seconds);
             vec![name.to_owned(), seconds(took), cpu, outcome.to_owned()]
         };
         let mut rows = vec![];

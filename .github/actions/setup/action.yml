@@ -9,8 +9,8 @@ runs:
   steps:
     # The version is pinned because a new Clippy can fail on code that hasn't changed.
     - run: |
-        rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt
-        rustup default 1.95.0
+        rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt
+        rustup default 1.100.1
         for target in $TARGETS; do rustup target add "$target"; done
       shell: bash
       env:

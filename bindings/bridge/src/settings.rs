@@ -35,7 +35,7 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
         Error::new(Kind::Invalid, "text must be valid Unicode, and numbers must be finite")
     })?;
     serde_path_to_error::deserialize(value).map_err(|error| {
-        let setting = error.path().iter().next_back().map(ToString::to_string).unwrap_or_default();
+        let setting = error.path().iter().next_back().map_or_default(ToString::to_string);
         let problem = error
             .inner()
             .to_string()

@@ -99,7 +99,7 @@ impl Stream {
                 subscriptions.map(json::incoming).boxed()
             }
             Source::Consumer { lease, topic, save_every } => {
-                let save_every = save_every.map(Into::into).unwrap_or_default();
+                let save_every = save_every.map_or_default(Into::into);
                 let shard = leases.get(lease)?;
                 let consumer =
                     Consumer::start(shard, Topic::named(topic), save_every, closed.clone()).await;

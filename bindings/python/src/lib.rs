@@ -146,8 +146,8 @@ impl Drop for Bridge {
     }
 }
 
-#[pymodule(gil_used = true)]
-fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
+#[pymodule(name = "_native", gil_used = true)]
+fn native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     #[cfg(unix)]
     fork::install_handlers()?;
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;

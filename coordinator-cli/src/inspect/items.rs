@@ -100,7 +100,7 @@ fn list(output: Output, items: &[Row<'_>], if_empty: &str) -> Result<()> {
             row.item.to_owned(),
             row.owner.unwrap_or_default().to_owned(),
             row.description.clone(),
-            row.token.map(time_of).map(age).unwrap_or_default(),
+            row.token.map(time_of).map_or_default(age),
             row.pin.unwrap_or_default().to_owned(),
             row.error.unwrap_or_default().to_owned(),
         ]

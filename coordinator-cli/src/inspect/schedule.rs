@@ -154,12 +154,9 @@ async fn cancel(operator: &Operator, name: &str) -> Result<()> {
     loop {
         let report = runs::report(operator, name).await?;
         if runs::in_progress(&report).is_none_or(|run| run.due != due) {
-            let outcome = report
-                .runs
-                .iter()
-                .rfind(|run| run.due == due)
-                .map(|run| format!(" ({})", runs::describe(run.outcome, run.detail.as_deref())))
-                .unwrap_or_default();
+            let outcome = report.runs.iter().rfind(|run| run.due == due).map_or_default(|run| {
+                format!(" ({})", runs::describe(run.outcome, run.detail.as_deref()))
+            });
             let due = date_time(due);
             return print(&format!("the run of `{name}` due at {due} has ended{outcome}"));
         }

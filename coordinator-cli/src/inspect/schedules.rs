@@ -137,7 +137,7 @@ fn row(report: &ScheduleReport) -> [String; 9] {
         _ if report.run_requested => "queued".to_owned(),
         _ if report.paused || is_retired => String::new(),
         Some(at) => format!("{} (retry)", date_time(at)),
-        None => state.next.map(date_time).unwrap_or_default(),
+        None => state.next.map_or_default(date_time),
     };
     let began = last.map(|run| date_time(run.began.or(run.through).unwrap_or(run.due)));
     let outcome = last.map(|run| runs::describe(run.outcome, run.detail.as_deref()));
@@ -150,7 +150,7 @@ fn row(report: &ScheduleReport) -> [String; 9] {
         began.unwrap_or_default(),
         outcome.unwrap_or_default(),
         report.description.clone().unwrap_or_default(),
-        report.crontab_line.map(|line| line.to_string()).unwrap_or_default(),
+        report.crontab_line.map_or_default(|line| line.to_string()),
     ]
 }
 

@@ -34,7 +34,7 @@ pub(super) fn run(plugin: &ExecConfig) -> Result<Value, AuthError> {
 
     let out = command.output().map_err(AuthError::AuthExecStart)?;
     if !out.status.success() {
-        return Err(AuthError::AuthExecRun { cmd: program.clone(), status: out.status, out });
+        return Err(AuthError::AuthExecRun { cmd: program.clone(), out: Box::new(out) });
     }
     // Plugins print JSON or YAML. The kubeconfig parser reads both, and keeps unknown fields.
     Kubeconfig::from_yaml(&String::from_utf8_lossy(&out.stdout))

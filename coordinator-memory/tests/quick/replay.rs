@@ -16,7 +16,7 @@ const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 async fn contend(backend: Backend, name: &'static str, instance: u8) {
     let mut random = StdRng::seed_from_u64(backend.seed.expect("a seed"));
     let locks = locks(&backend);
-    for attempt in 1.. {
+    for attempt in 1..=u64::MAX {
         let claim = claim(name, instance, attempt);
         if let Ok(Acquisition::Granted(token)) = locks.acquire(&claim).await {
             sleep(millis(random.random_range(10..3000))).await;

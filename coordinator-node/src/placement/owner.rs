@@ -38,7 +38,7 @@ pub struct Owner {
 
 impl Owner {
     fn new(id: MemberId, token: FencingToken, member: Option<&Member>, work: Option<Work>) -> Self {
-        let profile = member.map(|member| member.profile.clone()).unwrap_or_default();
+        let profile = member.map_or_default(|member| member.profile.clone());
         Self {
             id,
             token,

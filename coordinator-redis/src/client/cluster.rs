@@ -148,7 +148,7 @@ impl Cluster {
         let mut by_node = BTreeMap::<u64, (Arc<dyn Client>, Vec<usize>)>::new();
         let mut results = Vec::with_capacity(commands.len());
         for (index, command) in commands.iter().enumerate() {
-            let key = command.get(1).map(Bytes::as_ref).unwrap_or_default();
+            let key = command.get(1).map_or_default(Bytes::as_ref);
             match self.node(slot(key)) {
                 Ok(Route { id, client }) => {
                     let (_, indexes) = by_node.entry(id).or_insert((client, Vec::new()));
@@ -245,7 +245,7 @@ impl Client for Cluster {
         keys: Vec<Bytes>,
         args: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
-        let key = keys.first().map(Bytes::as_ref).unwrap_or_default();
+        let key = keys.first().map_or_default(Bytes::as_ref);
         let node = self.node(slot(key))?.client;
         let mut request = node.eval(script, keys.clone(), args.clone());
         let reply = if let Ok(reply) = timeout(REFRESH_AFTER, &mut request).await {

@@ -43,7 +43,7 @@ pub(super) struct SecretSources {
 impl SecretSources {
     /// `endpoint` is `None` for a user-supplied client, which has its own TLS settings.
     pub(super) fn new(endpoint: Option<&Endpoint>, config: &RedisConfig) -> Self {
-        let files = endpoint.map(|endpoint| endpoint.password_files.clone()).unwrap_or_default();
+        let files = endpoint.map_or_default(|endpoint| endpoint.password_files.clone());
         let server = files.server.map(|path| password_file("password_file", path));
         let sentinel = files.sentinel.map(|path| password_file("sentinel_password_file", path));
         let source = |provider| CredentialSource::new(provider, config.connect_timeout);

@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn utf_16_that_ends_in_half_a_character_is_rejected() {
         let units = TABLE.trim_end().encode_utf16();
-        let bytes: Vec<u8> = units.flat_map(u16::to_le_bytes).chain([b'2']).collect();
+        let bytes: Vec<u8> = units.flat_map(u16::to_le_bytes).chain(*b"2").collect();
         let error = error(bytes);
         assert!(error.contains("found `4\u{fffd}`"), "{error}");
     }

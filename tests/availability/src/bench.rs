@@ -1,9 +1,4 @@
 //! `cargo xtask bench availability`: runs the scenarios, and prints their results as Markdown.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "the benchmark prints its results and progress"
-)]
 
 mod fault;
 mod footprint;
@@ -127,7 +122,7 @@ fn or_all<T: ValueEnum>(selected: &[T]) -> Vec<T> {
 
 fn name_of(value: &impl ValueEnum) -> String {
     let value = value.to_possible_value();
-    value.map(|it| it.get_name().to_owned()).unwrap_or_default()
+    value.map_or_default(|it| it.get_name().to_owned())
 }
 
 fn label_of(kind: Kind) -> String {

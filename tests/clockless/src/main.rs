@@ -1,7 +1,5 @@
 //! Runs many seeds of the simulation in parallel.
 
-#![expect(clippy::print_stdout, reason = "this program prints a report")]
-
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 use std::thread;

@@ -184,7 +184,7 @@ impl Keys<'_> {
                 continue;
             }
             let fields = self.connection.ask(&["HGETALL", &key])?;
-            for pair in fields.list().chunks_exact(2) {
+            for pair in fields.list().as_chunks::<2>().0 {
                 if pair[1].text().contains(&here) {
                     let lost = pair[1].text().replace(&here, &"0".repeat(here.len()));
                     self.connection.ask(&["HSET", &key, &pair[0].text(), &lost])?;

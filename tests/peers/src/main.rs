@@ -1,7 +1,8 @@
-//! Contends for a lock through a third-party client, on behalf of `cargo xtask bench peers`.
+//! Contends for a lock through a third-party client, on behalf of `cargo xtask bench`.
 
 mod etcd;
 mod grpc;
+mod kubernetes;
 #[path = "../../bench/benches/stores/peers/protocol.rs"]
 mod protocol;
 mod redlock;
@@ -13,6 +14,7 @@ use anyhow::{Result, bail};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::etcd::{ELECTION, Etcd, LOCK};
+use crate::kubernetes::Elector;
 use crate::protocol::serve;
 use crate::redlock::Redlock;
 
@@ -25,12 +27,13 @@ const CLOCK: ClockId = ClockId::Monotonic;
 fn main() -> Result<()> {
     let arguments: Vec<_> = env::args().skip(1).collect();
     let [client, url, name] = &arguments[..] else {
-        bail!("usage: coordinator-peers redlock|etcd-lock|etcd-election URL NAME");
+        bail!("usage: coordinator-peers redlock|etcd-lock|etcd-election|kube-leader-election URL NAME");
     };
     match client.as_str() {
         "redlock" => serve(async { Ok(Redlock::start(url, name)) }, now),
         "etcd-lock" => serve(Etcd::connect(url, name, LOCK), now),
         "etcd-election" => serve(Etcd::connect(url, name, ELECTION), now),
+        "kube-leader-election" => serve(async { Elector::new(url, name) }, now),
         _ => bail!("unknown client `{client}`"),
     }
 }

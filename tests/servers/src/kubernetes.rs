@@ -223,7 +223,6 @@ impl Kubernetes {
         KubernetesComponent::start(&name, command, &self.folder)
     }
 
-    #[expect(clippy::panic, reason = "fails the calling test")]
     fn must_start(programs: &KubernetesPrograms) -> Self {
         Self::start(programs).unwrap_or_else(|error| panic!("{error}"))
     }

@@ -25,7 +25,6 @@ pub fn found<T>(part: &str, result: Result<T, impl Display>) -> Option<T> {
 
 /// Prints `skipped <test name>: <reason>` for the calling test. If the reason is a missing program
 /// or server, use [`found`] instead, so that CI can require it.
-#[expect(clippy::print_stdout, reason = "the test runner reads this line")]
 pub fn skip(reason: impl Display) {
     let thread = thread::current();
     let name = thread.name().unwrap_or("a test");

@@ -90,7 +90,7 @@ fn hours(duration: Duration) -> f64 {
 
 /// Formats a progress line.
 pub fn progress_line(tried: u64, of: Option<u64>, simulated: Duration, took: Duration) -> String {
-    let of = of.map(|of| format!(" of {of}")).unwrap_or_default();
+    let of = of.map_or_default(|of| format!(" of {of}"));
     format!(
         "{tried}{of} seeds, {:.1} seeds/s, {:.2} simulated hours per second",
         per_second(tried, took),

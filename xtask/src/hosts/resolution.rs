@@ -23,8 +23,8 @@ const APPLICATIONS: [&str; 15] = [
     r#"tokio = "~1.53""#,
     r#"rustls = "0.23""#,
     r#"fred = { version = "10", features = ["enable-rustls"] }"#,
-    r#"kube = { version = "4", default-features = false, features = ["aws-lc-rs", "rustls-tls"] }"#,
-    r#"kube = { version = "4", default-features = false, features = ["openssl-tls"] }"#,
+    r#"kube = { version = "5", default-features = false, features = ["aws-lc-rs", "rustls-tls"] }"#,
+    r#"kube = { version = "5", default-features = false, features = ["openssl-tls"] }"#,
 ];
 
 /// Every store and integration, on top of the default features.

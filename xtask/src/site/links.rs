@@ -111,7 +111,7 @@ fn decode(text: &str) -> String {
         let byte = part.get(..2).map(|it| u8::from_str_radix(it, 16));
         match byte {
             Some(Ok(byte)) => bytes.extend([byte].into_iter().chain(part.bytes().skip(2))),
-            _ => bytes.extend([b'%'].into_iter().chain(part.bytes())),
+            _ => bytes.extend(std::iter::once(b'%').chain(part.bytes())),
         }
     }
     String::from_utf8_lossy(&bytes).into_owned()

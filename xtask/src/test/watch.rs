@@ -201,7 +201,7 @@ fn lines_of(child: &mut Child) -> Receiver<String> {
 fn kill_tree(child: &mut Child) -> std::io::Result<()> {
     let table = Command::new("ps").args(["-A", "-o", "pid=", "-o", "ppid="]).output();
     // Without `ps`, only the program itself is killed.
-    let table = table.map(|output| output.stdout).unwrap_or_default();
+    let table = table.map_or_default(|output| output.stdout);
     let descendants = descendants(&String::from_utf8_lossy(&table), child.id());
     if !descendants.is_empty() {
         let mut kill = Command::new("kill");

@@ -52,7 +52,7 @@ impl Ledger {
     }
 
     pub(super) fn add_group(&mut self, group: Pid, mark: Option<Mark>) -> io::Result<Slot> {
-        let mark = mark.map(|mark| mark.to_string()).unwrap_or_default();
+        let mark = mark.map_or_default(|mark| mark.to_string());
         self.add_line(&format!("{group} {mark}"))
     }
 

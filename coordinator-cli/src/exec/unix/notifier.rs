@@ -40,7 +40,7 @@ impl Notifier {
             return;
         }
 
-        let member = run.member.as_ref().map(ToString::to_string).unwrap_or_default();
+        let member = run.member.as_ref().map_or_default(ToString::to_string);
         let mut command = launcher::command(&["/bin/sh", "-c", script].map(Into::into));
         command.stdin(Stdio::null()).envs([
             ("COORDINATOR_SCHEDULE", schedule.to_owned()),

@@ -59,9 +59,9 @@ fn row(run: &RunEntry) -> [String; 6] {
     [
         date_time(run.due),
         attempt,
-        run.member.as_ref().map(ToString::to_string).unwrap_or_default(),
-        run.began.map(date_time).unwrap_or_default(),
-        run.duration().map(elapsed).unwrap_or_default(),
+        run.member.as_ref().map_or_default(ToString::to_string),
+        run.began.map_or_default(date_time),
+        run.duration().map_or_default(elapsed),
         runs::describe(run.outcome, run.detail.as_deref()) + &range.unwrap_or_default(),
     ]
 }

@@ -191,7 +191,7 @@ fn result(run: &RunEntry) -> String {
         _ => "has an unknown outcome",
     };
     let duration =
-        run.duration().map(|duration| format!(" after {}", elapsed(duration))).unwrap_or_default();
+        run.duration().map_or_default(|duration| format!(" after {}", elapsed(duration)));
     // A timeout's detail only repeats the outcome and duration.
     let detail = match &run.detail {
         Some(detail) if run.outcome != RunOutcome::TimedOut => format!(": {detail}"),

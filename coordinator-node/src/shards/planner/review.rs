@@ -115,7 +115,7 @@ impl Review {
                 let document = stored
                     .as_ref()
                     .and_then(|stored| Document::decode(stored.epoch, &stored.document).ok());
-                self.stored = Some(document.map(Stored::new).unwrap_or_default());
+                self.stored = Some(document.map_or_default(Stored::new));
                 self.accept_edits();
             }
             PlannerEvent::SnapshotAnswered { answer: Ok(snapshot), .. } => {

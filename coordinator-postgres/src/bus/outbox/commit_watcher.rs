@@ -144,7 +144,7 @@ impl CheckSchedule {
 
     /// Stops watching a transaction, and returns its topics.
     fn remove(&self, xid: u64) -> BTreeSet<Uuid> {
-        self.open.lock().remove(&xid).map(|watched| watched.topics).unwrap_or_default()
+        self.open.lock().remove(&xid).map_or_default(|watched| watched.topics)
     }
 }
 

@@ -53,8 +53,7 @@ impl ClusterView {
             info.lines()
                 .filter_map(|line| line.split_once(':'))
                 .find(|(key, _)| *key == name)
-                .map(|(_, value)| value)
-                .unwrap_or_default()
+                .map_or_default(|(_, value)| value)
         };
         let ranges = part(results, 1)?
             .list()?

@@ -5,7 +5,7 @@ use std::iter;
 use csv::{ReaderBuilder, StringRecord};
 
 /// The supported field separators.
-const SEPARATORS: [u8; 3] = [b'\t', b';', b','];
+const SEPARATORS: [u8; 3] = *b"\t;,";
 
 /// A value, with its position in the file.
 #[derive(Debug)]

@@ -93,9 +93,9 @@ impl Figure {
         };
         [
             self.label.clone(),
-            self.baseline.map(shown).unwrap_or_default(),
+            self.baseline.map_or_default(shown),
             shown(self.ours),
-            self.ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default(),
+            self.ratio.map_or_default(|ratio| format!("{ratio:.2}")),
             target,
             met.to_owned(),
         ]

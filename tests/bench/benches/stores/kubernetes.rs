@@ -2,8 +2,6 @@
 //!
 //! The API server runs on loopback, and its single etcd member keeps its data in memory if possible.
 
-mod baseline;
-
 use std::env::current_exe;
 use std::time::Instant;
 
@@ -13,14 +11,16 @@ use coordinator_servers::{Kubernetes, KubernetesPrograms};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-pub(crate) use self::baseline::run_as_client;
 use crate::figure::{Figure, Target, Unit};
 use crate::nodes::shut_down;
 use crate::peers::clients::ELECTION;
 use crate::peers::contender::Tool;
 use crate::peers::failover::{Pair, kill_holders};
 use crate::peers::protocol::TTL;
+use crate::programs;
 use crate::run::{Effort, Group};
+
+const BASELINE: &str = "kube-leader-election";
 
 pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("idle", |bench| Box::pin(idle(bench))),
@@ -49,7 +49,7 @@ impl Bench {
     fn tools(&self, prefix: &str) -> Result<[Tool; 2]> {
         let kubeconfig = self.server.admin_kubeconfig().display().to_string();
         Ok([
-            Tool::library(baseline::CLIENT, current_exe()?, baseline::CLIENT, &kubeconfig),
+            Tool::library(BASELINE, programs::peers()?, BASELINE, &kubeconfig),
             Tool::library("Coordinator", current_exe()?, ELECTION, &self.url(prefix)),
         ])
     }
@@ -128,11 +128,7 @@ async fn takeover(bench: &Bench) -> Result<Vec<Figure>> {
 fn compare(label: &str, rounds: &[(f64, f64)], limit: f64) -> Vec<Figure> {
     let worst = rounds.iter().fold((0.0, 0.0), |worst, it| (it.0.max(worst.0), it.1.max(worst.1)));
     let figure = |statistic, rounds| {
-        let label = format!(
-            "{label}, {statistic}; baseline: {}, polling every {:?}",
-            baseline::CLIENT,
-            baseline::POLL_INTERVAL
-        );
+        let label = format!("{label}, {statistic}; baseline: {BASELINE}, polling");
         Figure::paired(&label, Unit::Seconds, rounds, Target::AtMost(limit))
     };
     vec![figure("median", rounds), figure("worst", std::slice::from_ref(&worst))]

@@ -69,10 +69,6 @@ mod usage;
 
 #[cfg(unix)]
 fn main() -> anyhow::Result<()> {
-    #[cfg(feature = "kubernetes")]
-    if let Some(outcome) = kubernetes::run_as_client() {
-        return outcome;
-    }
     peers::run_as_client().or_else(lock_fleet::run_as_client).unwrap_or_else(run::run)
 }
 

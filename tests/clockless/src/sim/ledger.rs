@@ -133,7 +133,6 @@ impl Ledger {
         })
     }
 
-    #[expect(clippy::print_stdout, reason = "a replay prints its trace")]
     pub(super) fn log(&self, line: fmt::Arguments<'_>) {
         if self.is_traced {
             println!("{:9.3} {line}", self.start.elapsed().as_secs_f64());

@@ -242,7 +242,6 @@ impl State {
         Revision(Bytes::copy_from_slice(&self.revision.to_be_bytes()))
     }
 
-    #[expect(clippy::print_stdout, reason = "a replay prints its trace")]
     fn set(&mut self, name: &RecordName, entry: Option<Entry>) {
         if let Some(start) = self.traced_since {
             let value = entry.as_ref().map_or(&b"deleted"[..], |it| &it.value);

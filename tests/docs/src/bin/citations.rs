@@ -16,7 +16,6 @@ Usage: cargo xtask citations [ID...]
 
 Pass IDs such as T1 or E4 to list only those.";
 
-#[expect(clippy::print_stderr, reason = "this is a command-line tool")]
 fn main() -> ExitCode {
     let arguments: Vec<_> = env::args().skip(1).collect();
     match run(&arguments, &mut io::stdout().lock()) {

@@ -55,7 +55,7 @@ impl Cluster {
     pub fn url(&self) -> String {
         let hosts: Vec<_> =
             self.nodes.iter().map(|node| format!("127.0.0.1:{}", node.port())).collect();
-        let password = self.nodes.first().map(Redis::password).unwrap_or_default();
+        let password = self.nodes.first().map_or_default(Redis::password);
         format!("redis-cluster://:{password}@{}", hosts.join(","))
     }
 

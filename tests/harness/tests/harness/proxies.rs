@@ -156,7 +156,7 @@ async fn delays_do_not_add_up() -> TestResult {
         read(&mut link.server, sent.len())
     );
     written??;
-    assert!(received? == sent);
+    assert_eq!(received?, sent);
     assert!(started_at.elapsed() >= DELAY, "{:?}", started_at.elapsed());
     Ok(())
 }

@@ -77,8 +77,8 @@ async fn check_mark(plain: &str, durable: &str) {
 
     let mut consumer = shard.consume(&ORDERS).await.unwrap();
     for expected in sent.iter().map(String::as_str).chain(["4", "5"]) {
-        assert!(next(&mut consumer).await == expected);
-        assert!(describe(timeout(LONG, live.next()).await.unwrap()) == expected);
+        assert_eq!(next(&mut consumer).await, expected);
+        assert_eq!(describe(timeout(LONG, live.next()).await.unwrap()), expected);
     }
     assert!(has_unread(plain, &shard).await);
     consumer.save().await.unwrap();

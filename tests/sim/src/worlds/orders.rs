@@ -38,7 +38,7 @@ pub(super) async fn lock_orders(mut context: ProcessContext, ttl: Duration, reso
     let draining = context.node.draining();
     let work = async {
         let mut delayed: Option<Write> = None;
-        for number in 0.. {
+        for number in 0..=u64::MAX {
             sleep(context.random_duration(ttl * 2)).await;
             if let Some(write) = delayed.take() {
                 write.send(&context, resources, false);

@@ -17,7 +17,7 @@ const RATE_LIMIT_DELAY: Duration = Duration::from_mins(10);
 
 /// `coordinator-kubernetes` leaves the choice of API version to the application, but cargo compiles it
 /// alone before uploading it. This is the oldest version that `k8s-openapi` supports.
-pub(crate) const KUBERNETES_API: (&str, &str) = ("K8S_OPENAPI_ENABLED_VERSION", "1.32");
+pub(crate) const KUBERNETES_API: (&str, &str) = ("K8S_OPENAPI_ENABLED_VERSION", "1.33");
 
 pub(super) fn publish(is_dry_run: bool) -> Result<(), Error> {
     if is_dry_run {

@@ -66,7 +66,7 @@ impl Target {
         let (url, hash) = (self.url.clone(), self.hash.clone());
         let read = move || RedisConnection::to(&url)?.ask(&["HGETALL", &hash]);
         let found = tokio::task::spawn_blocking(read).await??;
-        let pairs = found.list().chunks_exact(2);
+        let pairs = found.list().as_chunks::<2>().0.iter();
         let read = pairs.map(|pair| Ok((pair[0].text(), pair[1].text().parse()?)));
         read.collect()
     }

@@ -102,7 +102,7 @@ struct Entry {
 
 fn entry(space: &Space, owner: &str) -> Option<Entry> {
     let entries = ask(space, &["HGETALL", &key(space, "waiters")]);
-    entries.list().chunks_exact(2).find_map(|pair| {
+    entries.list().as_chunks::<2>().0.iter().find_map(|pair| {
         let text = pair[1].text();
         let words: Vec<_> = text.split(' ').collect();
         (words[3] == owner).then(|| Entry {

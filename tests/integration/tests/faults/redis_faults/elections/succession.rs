@@ -49,7 +49,7 @@ async fn l3_waiters_lead_in_arrival_order() -> Tested {
 fn queue_entry(sandbox: &Sandbox, member: &str) -> Tested<(String, String, String)> {
     let key = sandbox.keys("waiters")?.pop().context("no queue")?;
     let entries = RedisConnection::to(sandbox.server())?.ask(&["HGETALL", &key])?;
-    let mut entries = entries.list().chunks_exact(2);
+    let mut entries = entries.list().as_chunks::<2>().0.iter();
     let entry = entries.find(|entry| entry[1].text().ends_with(&format!(" {member}")));
     let entry = entry.with_context(|| format!("{member} is not waiting"))?;
     Ok((key, entry[0].text(), entry[1].text()))

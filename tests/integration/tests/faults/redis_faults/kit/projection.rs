@@ -46,7 +46,7 @@ impl Effects for Projection {
 impl Projection {
     fn stored(&self) -> Tested<BTreeMap<String, Effect>> {
         let found = RedisConnection::to(&self.server)?.ask(&["HGETALL", &self.hash])?;
-        let pairs = found.list().chunks_exact(2);
+        let pairs = found.list().as_chunks::<2>().0.iter();
         let read = pairs.map(|pair| {
             let effect = pair[1].text().parse().map_err(anyhow::Error::msg)?;
             Ok((pair[0].text(), effect))

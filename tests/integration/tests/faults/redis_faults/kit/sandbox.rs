@@ -177,7 +177,7 @@ impl Sandbox {
         let mut incarnations = BTreeMap::new();
         for key in self.keys("lives")? {
             let found = connection.ask(&["HGETALL", &key])?;
-            let pairs = found.list().chunks_exact(2);
+            let pairs = found.list().as_chunks::<2>().0.iter();
             incarnations.extend(pairs.map(|pair| (pair[0].text(), pair[1].text())));
         }
         Ok(incarnations)

@@ -1,37 +1,26 @@
-//! The client process for `kube-leader-election`, which leaves polling and renewal to its caller.
+//! A client for `kube-leader-election`, which leaves polling and renewal to its caller.
 
+use std::process;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{env, process};
 
 use anyhow::Result;
-use coordinator_harness::process::now;
-use coordinator_node::kubernetes::kube::{self, config::Kubeconfig};
+use kube::config::Kubeconfig;
 use kube_leader_election::{LeaseLock, LeaseLockParams, LeaseLockResult};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::peers::protocol::{Client, TTL, serve};
+use crate::now;
+use crate::protocol::{Client, TTL};
 
-pub(super) const CLIENT: &str = "kube-leader-election";
 /// client-go's default retry period.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs a client if the arguments are `kube-leader-election KUBECONFIG NAME`.
-pub(crate) fn run_as_client() -> Option<Result<()>> {
-    match &env::args().skip(1).collect::<Vec<_>>()[..] {
-        [client, kubeconfig, name] if client == CLIENT => {
-            Some(serve(async { Elector::new(kubeconfig, name) }, now))
-        }
-        _ => None,
-    }
-}
-
-struct Elector(Arc<LeaseLock>);
+pub(crate) struct Elector(Arc<LeaseLock>);
 
 impl Elector {
-    fn new(kubeconfig: &str, name: &str) -> Result<Self> {
+    pub(crate) fn new(kubeconfig: &str, name: &str) -> Result<Self> {
         let mut config = kube::Config::try_from(Kubeconfig::read_from(kubeconfig)?)?;
         config.proxy_url = None;
         let params = LeaseLockParams {
