@@ -50,7 +50,7 @@ jobs:
           docker run --rm -v "$PWD:/dist:ro" python:3.10-alpine sh -ec '
             pip install --no-index --find-links /dist coordinator-fleet coordinator-fleet-cli
             coordinator exec --backend sqlite:/tmp/check.db --lock check -- python -c "import coordinator_fleet._native"'
-          docker run --rm -v "$PWD:/dist:ro" -w /app node:20-alpine sh -ec '
+          docker run --rm -v "$PWD:/dist:ro" -w /app node:26-alpine sh -ec '
             npm install --offline /dist/coordinator-fleet-[0-9]*.tgz /dist/coordinator-fleet-*-musl-*.tgz
             npx coordinator exec --backend sqlite:/tmp/check.db --lock check -- node --require ./node_modules/coordinator-fleet-*-musl --eval 0'
       # Every job builds the same main npm package, so only one uploads it. `cargo xtask publish`

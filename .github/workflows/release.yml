@@ -96,11 +96,6 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      # npm's trusted publishing needs the npm version that comes with Node 24.
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 24
-          package-manager-cache: false
       - uses: actions/download-artifact@v5
         with:
           path: target/dist/release

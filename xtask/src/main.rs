@@ -87,7 +87,7 @@ Usage: cargo xtask <command> [arguments]
                          Time a release rebuild of the README's program after a one-word edit, and
                          compare it with another revision of Coordinator
   bindings               Build the Python wheel and the npm tarball in target/bindings/dist. Requires
-                         Python 3.10+ and Node 20+
+                         Python 3.10+ and Node 26+
   bindings test [python|node|fleet|apps]
                          Install debug builds outside the checkout, and run the packages' tests, the
                          mixed-fleet test and the applications on temporary servers
@@ -136,7 +136,7 @@ Usage: cargo xtask <command> [arguments]
                            arm64             The quick start and SQLite tests under qemu-user
   docs                   Build target/doc with all features, treating warnings as errors
   site                   Build the manual and the API references in target/site/html, and check their
-                         links. Requires Python 3.10+ and Node 20+, and installs mdBook
+                         links. Requires Python 3.10+ and Node 26+, and installs mdBook
                            --check           Also test the site in Chromium, and save screenshots
   api                    Check that each break of the baseline's Rust API is listed in
                          tests/released/breaks.txt

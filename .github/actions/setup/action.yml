@@ -20,7 +20,7 @@ runs:
         python-version: "3.12"
     - uses: actions/setup-node@v5
       with:
-        node-version: 22
+        node-version: 26
         package-manager-cache: false
     - if: runner.os == 'Linux'
       uses: mamba-org/setup-micromamba@v2

@@ -6,7 +6,7 @@ mod system;
 use std::ffi::OsString;
 use std::process::Command;
 
-use self::system::System;
+use self::system::{Contents, System};
 use super::npm::NPM;
 use super::output::{Artifact, File, Output, Profile, archive_folder};
 use super::platform::Platform;
@@ -17,11 +17,11 @@ use crate::process;
 use crate::provision::pip::{PROGRAMS, PYTHON};
 use crate::report::Steps;
 
-/// Checks the built files, without a network. On Linux, this uses a minimal root file system.
+/// Checks the built files, without a network. On Linux, this uses minimal root file systems.
 pub(super) fn built_files(artifacts: &[Artifact], output: &Output) -> Result<(), Error> {
     let host = Platform::host()?;
     output.verify_checksums()?;
-    let system = System::minimal(output.directory())?;
+    let system = System::minimal(&Contents::PYTHON, output.directory())?;
     let wheel = |file| Ok::<_, Error>(["--no-index".into(), output.find(file)?.into()]);
     let mut steps = Steps::default();
     if artifacts.contains(&Artifact::Command) {
@@ -39,6 +39,7 @@ pub(super) fn built_files(artifacts: &[Artifact], output: &Output) -> Result<(),
         steps.step("Node package and its command", || {
             let (main, native) =
                 (output.find(File::NpmMain)?, output.find(File::NpmPlatform(host))?);
+            let system = System::minimal(&Contents::NODE, output.directory())?;
             let system =
                 library_from_npm(&system, &["--offline".into(), main.into(), native.into()])?;
             let mut npx = system.command(NPM);

@@ -30,7 +30,7 @@ pub(crate) fn provide_windows_python() -> Result<PathBuf, Error> {
 }
 
 pub(crate) fn provide_windows_node() -> Result<PathBuf, Error> {
-    provide_for_windows("nodejs=20", "node.exe")
+    provide_for_windows("nodejs=26", "node.exe")
 }
 
 fn provide(package: Package, find: impl Fn() -> Option<PathBuf>) -> Result<PathBuf, Error> {

@@ -31,8 +31,6 @@ pub(crate) enum Package {
     Bash,
     Python,
     PythonVenv,
-    Node,
-    Npm,
     Systemd,
     Uwsgi,
 }
@@ -202,8 +200,6 @@ impl Manager {
             Package::Bash => &["bash"],
             Package::PythonVenv if self.program == "apt-get" => &["python3-venv"],
             Package::Python | Package::PythonVenv => &["python3"],
-            Package::Npm => &["npm"],
-            Package::Node => &["nodejs"],
             // This package neither replaces the init system nor starts any services.
             Package::Uwsgi => &["uwsgi-core", "uwsgi-plugin-python3"],
             Package::Systemd => &["systemd"],

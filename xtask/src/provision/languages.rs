@@ -1,4 +1,4 @@
-//! Finds the Python and Node tools that the bindings need. CI installs any that are missing.
+//! Finds the Python and Node tools that the bindings need. CI installs Python if it is missing.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,20 +9,21 @@ use super::install::{Package, install, manual_command};
 use super::{conda, in_ci};
 use crate::error::Error;
 
-/// Each package, and a command that succeeds if a suitable version is installed.
-const PROBES: [(Package, &str, &[&str]); 3] = [
+/// Each tool's package, and a command that succeeds if a suitable version is installed. Node and
+/// npm have no package, because distributions would install an older Node.
+const PROBES: [(Option<Package>, &str, &[&str]); 3] = [
     (
-        Package::PythonVenv,
+        Some(Package::PythonVenv),
         "python3",
         &["-c", "import ensurepip, sys; sys.exit(sys.version_info < (3, 10))"],
     ),
-    (Package::Node, "node", &["-e", "process.exit(+(parseInt(process.versions.node) < 20))"]),
-    (Package::Npm, "npm", &["--version"]),
+    (None, "node", &["-e", "process.exit(+(parseInt(process.versions.node) < 26))"]),
+    (None, "npm", &["--version"]),
 ];
 
 /// Runs `work` if the tools are available. Otherwise, reports a skip, or fails in CI.
 pub(crate) fn if_available(work: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
-    const NEEDED: &str = "the bindings need Python 3.10+ with venv, and Node 20+ with npm";
+    const NEEDED: &str = "the bindings need Python 3.10+ with venv, and Node 26+ with npm";
     for (package, program, arguments) in PROBES {
         let probe = || Command::new(program).args(arguments).output();
         let is_found = || probe().is_ok_and(|output| output.status.success());
@@ -33,7 +34,7 @@ pub(crate) fn if_available(work: impl FnOnce() -> Result<(), Error>) -> Result<(
             println!("SKIPPED: {NEEDED}");
             return Ok(());
         }
-        if !(install(package)? && is_found()) {
+        if !(package.map_or(Ok(false), install)? && is_found()) {
             return Err(Error::Server(format!("no suitable `{program}` found; {NEEDED}")));
         }
     }

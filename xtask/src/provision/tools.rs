@@ -1,5 +1,5 @@
 //! Optional tools that a few tests need. If a tool is installed, its tests can't be skipped. CI
-//! installs any missing tools.
+//! installs the missing tools that it can.
 
 use coordinator_servers::Tool;
 
@@ -61,7 +61,8 @@ fn package(tool: Tool) -> Option<Package> {
         Tool::OpenSsl => Some(Package::OpenSsl),
         Tool::Bash => Some(Package::Bash),
         Tool::Python => Some(Package::Python),
-        Tool::Node => Some(Package::Node),
+        // Distributions package an older Node. `languages` fails CI if a suitable one is missing.
+        Tool::Node => None,
         Tool::Systemd => Some(Package::Systemd),
         // A CI container may not allow user namespaces, and installing a package wouldn't fix that.
         Tool::Unshare | Tool::PidNamespace => None,

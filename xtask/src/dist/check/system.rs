@@ -12,8 +12,24 @@ use crate::process;
 use crate::provision::conda;
 use crate::provision::zig::GLIBC;
 
-/// All that the minimal root contains, apart from glibc. The runtimes are the oldest we support.
-const PACKAGES: [&str; 7] = ["python=3.10", "pip", "nodejs=20", "bash", "coreutils", "tar", "gzip"];
+/// All that a minimal root contains: the oldest runtime we support, and the oldest glibc for it.
+pub(super) struct Contents {
+    name: &'static str,
+    glibc: &'static str,
+    packages: &'static [&'static str],
+}
+
+impl Contents {
+    pub(super) const PYTHON: Self = Self {
+        name: "python",
+        glibc: GLIBC,
+        packages: &["python=3.10", "pip", "bash", "coreutils", "tar", "gzip"],
+    };
+
+    /// Node itself needs a newer glibc than the addon does.
+    pub(super) const NODE: Self =
+        Self { name: "node", glibc: "2.28", packages: &["nodejs=26", "bash", "coreutils"] };
+}
 
 /// Runs programs in a working directory, either on this system or in a root of their own.
 #[derive(Clone)]
@@ -33,10 +49,10 @@ struct Root {
 }
 
 impl System {
-    /// On Linux, returns a root with the oldest supported glibc, and without Rust or a C compiler.
+    /// On Linux, returns a root with only `contents`, and so without Rust or a C compiler.
     /// Elsewhere, returns this system.
-    pub(super) fn minimal(built_files: &Path) -> Result<Self, Error> {
-        let root = cfg!(target_os = "linux").then(|| Root::provide(built_files));
+    pub(super) fn minimal(contents: &Contents, built_files: &Path) -> Result<Self, Error> {
+        let root = cfg!(target_os = "linux").then(|| Root::provide(contents, built_files));
         Ok(Self { directory: PathBuf::new(), root: root.transpose()?, variables: Vec::new() })
     }
 
@@ -89,16 +105,17 @@ impl System {
 }
 
 impl Root {
-    fn provide(built_files: &Path) -> Result<Self, Error> {
+    fn provide(contents: &Contents, built_files: &Path) -> Result<Self, Error> {
+        let Contents { name, glibc, packages } = *contents;
         let otherwise = "skip this check";
         let bubblewrap = conda::provide("dist/bubblewrap", "bubblewrap", "bwrap", otherwise)?;
         let subdirectory = if consts::ARCH == "x86_64" { "64" } else { consts::ARCH };
-        let sysroot = format!("sysroot_linux-{subdirectory}={GLIBC}");
-        let sysroot = conda::provide_for_glibc("dist/glibc", &[&sysroot], GLIBC)?;
+        let sysroot = format!("sysroot_linux-{subdirectory}={glibc}");
+        let sysroot = conda::provide_for_glibc(&format!("dist/glibc-{glibc}"), &[&sysroot], glibc)?;
         Ok(Self {
             bubblewrap: bubblewrap.join("bwrap"),
             glibc: sysroot.join(format!("{}-conda-linux-gnu/sysroot/lib64", consts::ARCH)),
-            packages: conda::provide_for_glibc("dist/root", &PACKAGES, GLIBC)?,
+            packages: conda::provide_for_glibc(&format!("dist/root-{name}"), packages, glibc)?,
             built_files: built_files.to_owned(),
         })
     }
