@@ -19,7 +19,7 @@ test('the types and `await using` work through tsc', { timeout: 240_000 }, async
   const base = join(t.directory(ROOT), 'using')
   const sources = [`${base}.mts`, `${base}.cts`]
   for (const source of sources) copyFileSync(join(ROOT, 'test/programs/using.mts'), source)
-  const flags = '--strict --module node16 --target es2022 --lib es2022 --types node'.split(' ')
+  const flags = '--strict --module nodenext --target es2025 --lib es2025 --types node'.split(' ')
   assert.equal(
     await t.spawn([require.resolve('typescript/bin/tsc'), ...flags, ...sources]).exited,
     0,

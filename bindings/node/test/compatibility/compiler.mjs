@@ -8,9 +8,9 @@ import { PROJECT } from './baseline.mjs'
 /** @type {ts.CompilerOptions} */
 const OPTIONS = {
   strict: true,
-  module: ts.ModuleKind.Node16,
-  target: ts.ScriptTarget.ES2022,
-  lib: ['lib.es2022.d.ts'],
+  module: ts.ModuleKind.NodeNext,
+  target: ts.ScriptTarget.ES2025,
+  lib: ['lib.es2025.d.ts'],
   types: ['node'],
   typeRoots: [join(PROJECT, 'node_modules/@types')],
 }
