@@ -49,14 +49,12 @@ export class Callback {
 
   /** Waits until `event` settles, or one of the callbacks returns or loses its lease. */
   static async race(callbacks: readonly Callback[], event: Promise<void>): Promise<void> {
-    let wake!: () => void
+    // `Promise.race` would retain every wait for as long as the callbacks run.
+    const { promise, resolve: wake, reject }: PromiseWithResolvers<void> = Promise.withResolvers()
+    event.then(wake, reject)
     try {
-      // `Promise.race` would retain every wait for as long as the callbacks run.
-      await new Promise<void>((resolve, reject) => {
-        wake = resolve
-        event.then(resolve, reject)
-        for (const callback of callbacks) callback.#watch().add(wake)
-      })
+      for (const callback of callbacks) callback.#watch().add(wake)
+      await promise
     } finally {
       for (const callback of callbacks) callback.#waiters?.delete(wake)
     }
@@ -77,14 +75,12 @@ export class Callback {
   /** Waits until this stale callback returns or `closed` resolves. Returns false on a timeout. */
   async outwait(closed: Promise<void>): Promise<boolean> {
     let isInTime = true
-    let timer: NodeJS.Timeout | undefined
-    const ended = new Promise<void>(resolve => {
-      void closed.then(resolve)
-      timer = setTimeout(() => {
-        isInTime = false
-        resolve()
-      }, GRACE_PERIOD)
-    })
+    const { promise: ended, resolve }: PromiseWithResolvers<void> = Promise.withResolvers()
+    void closed.then(resolve)
+    const timer = setTimeout(() => {
+      isInTime = false
+      resolve()
+    }, GRACE_PERIOD)
     await Callback.race([this], ended)
     clearTimeout(timer)
     return isInTime

@@ -123,10 +123,8 @@ function refuse(args: unknown[]): Promise<never> | undefined {
  * @internal
  */
 export async function interruptBranches(client: PostgresClient | QueryFunction): Promise<void> {
-  let timer: NodeJS.Timeout | undefined
-  const timeout = new Promise<'timeout'>(resolve => {
-    timer = setTimeout(resolve, INTERRUPT_TIMEOUT, 'timeout')
-  })
+  const { promise: timeout, resolve } = Promise.withResolvers<'timeout'>()
+  const timer = setTimeout(resolve, INTERRUPT_TIMEOUT, 'timeout')
   const send = async (text: string) => {
     try {
       await (typeof client === 'function' ? client(text) : client.query({ text, rowMode: 'array' }))

@@ -1,4 +1,4 @@
-import { inspect, types } from 'node:util'
+import { inspect } from 'node:util'
 
 /** Receives the node's logs, one string per call. You can pass `console`. */
 export interface Logger {
@@ -38,7 +38,7 @@ export function createLog({ onLog, logger, debug }: LogOptions): Log {
   return (level, text, fields = {}, trace = '') => {
     const message = escaped(text) + trace
     const print = () => printIfPossible(`coordinator ${level}: ${message}`)
-    if (write) new Promise(resolve => resolve(write({ level, message, fields }))).catch(print)
+    if (write) Promise.try(write, { level, message, fields }).catch(print)
     else if (debug || level === 'error' || level === 'warn') print()
   }
 }
@@ -77,5 +77,5 @@ function describe(value: unknown): string {
 }
 
 function isError(value: unknown): value is Error {
-  return value instanceof Error || types.isNativeError(value)
+  return value instanceof Error || Error.isError(value)
 }

@@ -1,4 +1,4 @@
-import { AsyncResource } from 'node:async_hooks'
+import { AsyncLocalStorage } from 'node:async_hooks'
 
 import { checkWork } from './arguments.js'
 import { type Bridge, type Grant, MAX_DELAY, type Request } from './bridge.js'
@@ -93,12 +93,15 @@ export class Service implements AsyncDisposable {
     checkWork(work)
     this.#bridge = bridge
     this.#definition = definition
-    let end!: (error?: unknown) => void
-    const ended = new Promise(resolve => (end = resolve))
-    const inContext = captureContext()
+    const { promise: ended, resolve: end } = Promise.withResolvers<unknown>()
+    const inContext = AsyncLocalStorage.snapshot()
     this.#id = bridge.start(
       { serve: request },
-      { resolve: () => end(), reject: end, work: grant => inContext(() => this.#spawn(grant)) },
+      {
+        resolve: () => end(undefined),
+        reject: end,
+        work: grant => inContext(() => this.#spawn(grant)),
+      },
     )
     if (listItems) {
       bridge.callbacks.set(this.#id, { name: `listing ${label}`, get: () => inContext(listItems) })
@@ -212,12 +215,6 @@ export class Service implements AsyncDisposable {
     await Promise.all(this.#running)
     if (hasFailed) throw error
   }
-}
-
-/** Captures the async context. Each call gets a copy, so `enterWith` can't affect other work. */
-function captureContext(): <T>(call: () => T) => T {
-  const context = new AsyncResource('CoordinatorService')
-  return call => context.runInAsyncScope(() => AsyncResource.bind(call)())
 }
 
 /** One attempt at a scheduled job. */

@@ -39,8 +39,7 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
   #items: T[] = []
   #fetching?: Promise<void>
   #isClosed = false
-  #closed?: Promise<void>
-  #onClosed?: () => void
+  #closed?: PromiseWithResolvers<void>
 
   /** @internal */
   constructor(bridge: Bridge, source: Request, signal?: AbortSignal, decode?: Decode<T>) {
@@ -97,7 +96,7 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
     if (this.#isClosed) return
     this.#isClosed = true
     this.#items = []
-    this.#onClosed?.()
+    this.#closed?.resolve()
     if (this.#closed) abandoned.unregister(this)
     this.#signal?.removeEventListener('abort', this.#onAbort)
     this.#lease?.signal.removeEventListener('abort', this.#onAbort)
@@ -137,10 +136,10 @@ export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
 
   async #holdBack(stale: Callback): Promise<void> {
     if (!this.#closed) {
-      this.#closed = new Promise(resolve => (this.#onClosed = resolve))
+      this.#closed = Promise.withResolvers()
       abandoned.register(this, { bridge: this.#bridge, id: this.#id }, this)
     }
-    if (!(await stale.outwait(this.#closed)) && stale.isStale) stale.lease.check()
+    if (!(await stale.outwait(this.#closed.promise)) && stale.isStale) stale.lease.check()
   }
 
   async #fetch(): Promise<void> {

@@ -106,8 +106,8 @@ export async function until(condition) {
 
 /** Returns a promise with a `resolve` method. */
 export function gate() {
-  let resolve
-  return Object.assign(new Promise(it => (resolve = it)), { resolve })
+  const { promise, resolve } = Promise.withResolvers()
+  return Object.assign(promise, { resolve })
 }
 
 export async function aborted(signal) {
