@@ -9,7 +9,7 @@ use super::pip;
 use crate::error::Error;
 use crate::process;
 
-const PACKAGES: [&str; 2] = ["cargo-zigbuild==0.24.1", "ziglang==0.15.2"];
+const PACKAGES: [&str; 2] = ["cargo-zigbuild==0.25.1", "ziglang==0.17.1"];
 
 /// The oldest glibc that Linux programs run on, which is also the oldest that Rust supports.
 pub(crate) const GLIBC: &str = "2.17";
