@@ -17,7 +17,6 @@ from urllib.parse import unquote, urlsplit
 
 import psycopg
 import pymysql
-
 from coordinator_fleet.sync import Node
 
 DAY = 86_400

@@ -18,7 +18,7 @@ pub(crate) fn eslint() -> Result<(), Error> {
 pub(crate) fn ruff() -> Result<(), Error> {
     lint(
         "python3 -m pip --version",
-        "python3 -m pip install --quiet --upgrade --target target/ruff ruff==0.14.0",
+        "python3 -m pip install --quiet --upgrade --target target/ruff ruff==0.17.9",
         "target/ruff/bin/ruff check --no-cache --exclude bindings,tests/released",
     )
 }

@@ -17,7 +17,7 @@ use crate::process;
 use crate::provision::pip;
 
 const DRY_RUN: &str = "--dry-run";
-const TWINE: &str = "twine==6.2.0";
+const TWINE: &str = "twine==7.0.0";
 
 type Destination = (&'static str, fn(&Release, bool) -> Result<(), Error>);
 
