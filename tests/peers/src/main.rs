@@ -27,7 +27,9 @@ const CLOCK: ClockId = ClockId::Monotonic;
 fn main() -> Result<()> {
     let arguments: Vec<_> = env::args().skip(1).collect();
     let [client, url, name] = &arguments[..] else {
-        bail!("usage: coordinator-peers redlock|etcd-lock|etcd-election|kube-leader-election URL NAME");
+        bail!(
+            "usage: coordinator-peers redlock|etcd-lock|etcd-election|kube-leader-election URL NAME"
+        );
     };
     match client.as_str() {
         "redlock" => serve(async { Ok(Redlock::start(url, name)) }, now),
