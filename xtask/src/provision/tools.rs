@@ -61,11 +61,10 @@ fn package(tool: Tool) -> Option<Package> {
         Tool::OpenSsl => Some(Package::OpenSsl),
         Tool::Bash => Some(Package::Bash),
         Tool::Python => Some(Package::Python),
-        // Distributions package an older Node. `languages` fails CI if a suitable one is missing.
-        Tool::Node => None,
         Tool::Systemd => Some(Package::Systemd),
         // A CI container may not allow user namespaces, and installing a package wouldn't fix that.
-        Tool::Unshare | Tool::PidNamespace => None,
+        // Distributions package an older Node, and `languages` fails CI if a suitable one is missing.
+        Tool::Unshare | Tool::PidNamespace | Tool::Node => None,
     }
 }
 
