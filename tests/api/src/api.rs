@@ -9,12 +9,20 @@ pub(crate) type Api = BTreeSet<String>;
 /// Returns the items that were removed or changed (`-`), and the additions that break programs (`+`):
 /// variants and fields of exhaustive types, and required items of released traits.
 pub(crate) fn breaks(released: &Api, current: &Api) -> BTreeSet<String> {
+    let (released, current) = (&canonical(released), &canonical(current));
     let closed: Vec<_> = released.iter().filter_map(|item| closed_prefix(item)).collect();
     // Giving a required item a default breaks nothing.
     let removed = released.difference(current).filter(|item| !item.starts_with("required "));
     let added = current.difference(released);
     let added = added.filter(|item| closed.iter().any(|prefix| item.contains(prefix)));
     removed.map(|item| format!("- {item}")).chain(added.map(|item| format!("+ {item}"))).collect()
+}
+
+/// Removes what depends on the compiler that printed the API. An `impl Default` implies its method,
+/// whose result may be printed as `Self`, and `Infallible` is an alias of the never type.
+fn canonical(api: &Api) -> Api {
+    let items = api.iter().filter(|item| !item.contains("::default() -> "));
+    items.map(|item| item.replace("= Infallible", "= never")).collect()
 }
 
 /// If `item` declares an exhaustive type or a trait, returns the prefix of the lines it can't gain.
