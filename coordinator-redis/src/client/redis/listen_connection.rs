@@ -1,9 +1,8 @@
 //! A subscriber connection that uses the `redis` crate, split into a sink and a stream.
 //!
 //! Plain channels use the crate's `PubSub` type. Sharded channels need a multiplexed connection
-//! with a push queue. On that connection, the crate matches any confirmation to the oldest pending
-//! request, even an unsolicited unsubscribe caused by a slot migration. We therefore check each
-//! reply against its request, and treat an unsolicited unsubscribe as a broken connection.
+//! with a push queue. A slot migration causes an unsolicited unsubscribe there, which we treat as a
+//! broken connection.
 
 use std::sync::Arc;
 
@@ -58,8 +57,7 @@ impl SubscriptionSink for Sink {
             Self::Sharded { connection, unsubscribing } => {
                 for channel in channels {
                     if subscribe {
-                        let reply = send(connection, "SSUBSCRIBE", channel).await?;
-                        check_confirmation(&reply, &PushKind::SSubscribe, channel)?;
+                        subscribe_sharded(connection, channel).await?;
                     } else {
                         unsubscribe_sharded(connection, unsubscribing, channel).await?;
                     }
@@ -76,7 +74,6 @@ impl SubscriptionSink for Sink {
             Self::Sharded { connection, .. } => request(connection, &redis::cmd("PING")).await,
         };
         match reply {
-            Ok(Value::Push { .. }) => Err(StoreError::unavailable(UNEXPECTED_UNSUBSCRIBE)),
             Err(error) if error.code().is_none() => Err(StoreError::unavailable(error)),
             Ok(_) | Err(_) => Ok(()),
         }
@@ -104,46 +101,44 @@ async fn set_plain(
     replies.map_err(|error| classify(error, PubSubMode::Plain))
 }
 
+/// The crate only passes the confirmation to the stream, so a `PING` behind it provides the reply.
 async fn unsubscribe_sharded(
     connection: &mut MultiplexedConnection,
     unsubscribing: &PendingUnsubscribes,
     channel: &Bytes,
 ) -> Result<(), SubscribeError> {
     unsubscribing.lock().push(channel.to_vec());
-    match send(connection, "SUNSUBSCRIBE", channel).await {
-        Ok(reply) => check_confirmation(&reply, &PushKind::SUnsubscribe, channel),
-        // The slot has moved, so the subscription is already gone.
-        Err(SubscribeError::Refused(_)) => {
-            take_pending(unsubscribing, channel);
-            Ok(())
-        }
-        Err(broken @ SubscribeError::Broken(_)) => Err(broken),
+    let mut commands = redis::pipe();
+    commands.cmd("SUNSUBSCRIBE").arg(channel.as_ref()).cmd("PING");
+    let replies = connection.send_packed_commands(&commands, 0, 1).await;
+    match &replies.map_err(|error| SubscribeError::Broken(subscription_error(error)))?[..] {
+        [reply] if answers_ping(reply) => Ok(()),
+        // The slot has probably moved. The reply to `PING` would go to the next request.
+        _ => Err(SubscribeError::Broken(StoreError::unavailable(UNEXPECTED_UNSUBSCRIBE))),
     }
 }
 
-async fn send(
-    connection: &mut MultiplexedConnection,
-    command: &str,
-    channel: &Bytes,
-) -> Result<Value, SubscribeError> {
-    request(connection, redis::cmd(command).arg(channel.as_ref()))
-        .await
-        .map_err(|error| classify(error, PubSubMode::Sharded))
+/// An ACL may deny `PING`, and the error then names it.
+fn answers_ping(reply: &Value) -> bool {
+    match reply {
+        Value::SimpleString(text) => text == "PONG",
+        Value::ServerError(error) => error.details().is_some_and(|it| it.contains("'ping'")),
+        _ => false,
+    }
 }
 
-/// Checks that the reply matches the request.
-fn check_confirmation(
-    reply: &Value,
-    expected: &PushKind,
+async fn subscribe_sharded(
+    connection: &mut MultiplexedConnection,
     channel: &Bytes,
 ) -> Result<(), SubscribeError> {
-    match reply {
-        Value::Push { kind, data }
-            if kind == expected && channel_of(data) == Some(channel.as_ref()) =>
+    let reply = request(connection, redis::cmd("SSUBSCRIBE").arg(channel.as_ref())).await;
+    match reply.map_err(|error| classify(error, PubSubMode::Sharded))? {
+        Value::Push { kind: PushKind::SSubscribe, data }
+            if channel_of(&data) == Some(channel.as_ref()) =>
         {
             Ok(())
         }
-        _ => Err(SubscribeError::Broken(StoreError::unavailable(UNEXPECTED_UNSUBSCRIBE))),
+        _ => Err(SubscribeError::Broken(StoreError::unavailable("unexpected reply to SSUBSCRIBE"))),
     }
 }
 
@@ -256,14 +251,14 @@ mod tests {
     }
 
     #[test]
-    fn a_mismatched_reply_breaks_the_connection() {
-        let reply = |kind| Value::Push { kind, data: vec![text("c"), Value::Int(1)] };
-        let (expected, channel) = (PushKind::SSubscribe, Bytes::from_static(b"c"));
-        assert!(check_confirmation(&reply(PushKind::SSubscribe), &expected, &channel).is_ok());
-        let other = Bytes::from_static(b"d");
-        assert!(check_confirmation(&reply(PushKind::SSubscribe), &expected, &other).is_err());
-        for unexpected in [reply(PushKind::SUnsubscribe), text("PONG")] {
-            assert!(check_confirmation(&unexpected, &expected, &channel).is_err());
-        }
+    fn only_a_reply_to_ping_confirms_an_unsubscribe() {
+        let answers =
+            |reply: &str| answers_ping(&redis::parse_redis_value(reply.as_bytes()).unwrap());
+        assert!(answers("+PONG\r\n"));
+        assert!(answers("-NOPERM this user has no permissions to run the 'ping' command\r\n"));
+        assert!(!answers(
+            "-NOPERM this user has no permissions to run the 'sunsubscribe' command\r\n"
+        ));
+        assert!(!answers("-MOVED 1 127.0.0.1:7000\r\n"));
     }
 }
