@@ -137,17 +137,17 @@ async fn an_old_grant_that_starts_during_the_upgrade_fails() {
         let old = old_candidate(&store).await;
         // Cache the grant's plans, as a waiting process does.
         old.batch_execute(&store.sql("select {schema}.lease_rehearse()")).await.unwrap();
+        let pid: i32 = old.query_one("select pg_backend_pid()", &[]).await.unwrap().get(0);
         store.run(migration_sql(&store.config()).unwrap().strip_suffix("commit;\n").unwrap()).await;
-        let commit = async {
-            let waits = "select from pg_locks
-                where not granted and pg_backend_pid() = any (pg_blocking_pids(pid))";
-            until_rows(&store.client, waits, 1).await;
-            store.run("commit").await;
-        };
-        let grant = old_grant(&store, LONG);
-        let (result, ()) = tokio::join!(old.batch_execute(&grant), commit);
-        result.expect_err("two holders");
-        drop(old);
+        // Another test that reads the whole database may be waiting for the migration too.
+        let waits = format!("select where pg_backend_pid() = any (pg_blocking_pids({pid}))");
+        let statement = old_grant(&store, LONG);
+        let mut grant = Box::pin(async move { old.batch_execute(&statement).await });
+        tokio::select! {
+            result = &mut grant => panic!("the grant did not wait for the migration: {result:?}"),
+            () = until_rows(&store.client, &waits, 1) => store.run("commit").await,
+        }
+        grant.await.expect_err("two holders");
         let locks = store.locks().await;
         let token = timeout(LONG, granted(&locks, &claim("k", "new"))).await.unwrap();
         assert!(token.get() > OLD_TOKEN);
