@@ -33,18 +33,18 @@ pub fn skips_fence(lease: &Lease) -> bool {
     skips
 }
 
-/// Cargo also builds programs in `deps`, and a deployment could run that file, so its path alone
-/// isn't enough. `cargo run` sets the variable too, but runs a copy without the hash.
+/// A deployment could have a similar path, so that alone isn't enough. `cargo run` sets the variable
+/// too, but its program's name has no hash.
 fn is_cargo_test() -> bool {
     env::var_os("CARGO_MANIFEST_DIR").is_some() && is_test_binary()
 }
 
-/// Cargo runs tests from files named like `deps/api-0123456789abcdef`, or the same in `examples`.
+/// Cargo runs tests from files named like `out/api-0123456789abcdef`.
 pub fn is_test_binary() -> bool {
     let path = env::current_exe().unwrap_or_default();
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
     let is_hash =
         |text: &str| text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    path.parent().is_some_and(|folder| folder.ends_with("deps") || folder.ends_with("examples"))
+    path.parent().is_some_and(|folder| folder.ends_with("out"))
         && name.rsplit_once('-').is_some_and(|(_, hash)| is_hash(hash))
 }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "test code")]
 #![expect(deprecated, reason = "the built-in provider uses ring, so that is its reference")]
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 use std::process::Command;
@@ -134,10 +135,11 @@ fn it_offers_the_same_algorithms_and_limits_as_rustls() {
             SupportedCipherSuite::Tls12(it) => (it.common.suite, it.common.confidentiality_limit),
             SupportedCipherSuite::Tls13(it) => (it.common.suite, it.common.confidentiality_limit),
         });
-        let groups = provider.kx_groups.iter().map(|group| group.name());
+        // Ours prefers X25519, which is the cheapest.
+        let groups = provider.kx_groups.iter().map(|group| u16::from(group.name()));
         (
             suites.collect::<Vec<_>>(),
-            groups.collect::<Vec<_>>(),
+            groups.collect::<BTreeSet<_>>(),
             format!("{:?}", provider.signature_verification_algorithms.mapping),
         )
     };

@@ -29,12 +29,9 @@ impl Artifact {
     ///
     /// Stable cargo doesn't report this, but it touches a file when it invokes the compiler.
     pub(crate) fn build_time(&self) -> Option<Duration> {
-        let (_, hash) = self.executable.file_stem()?.to_str()?.rsplit_once('-')?;
-        let fingerprints = self.executable.parent()?.with_file_name(".fingerprint");
-        let mut units = fs::read_dir(fingerprints).ok()?.flatten();
-        let unit = units.find(|unit| unit.file_name().to_string_lossy().ends_with(hash))?;
+        let fingerprint = self.executable.parent()?.with_file_name("fingerprint");
         let modified = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
-        let invoked = modified(&unit.path().join("invoked.timestamp"))?;
+        let invoked = modified(&fingerprint.join("invoked.timestamp"))?;
         modified(&self.executable)?.duration_since(invoked).ok()
     }
 }

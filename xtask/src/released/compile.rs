@@ -118,6 +118,7 @@ fn output(package: &Manifest) -> PathBuf {
 struct Compiler {
     /// The path of each of the workspace's libraries, by crate name.
     libraries: BTreeMap<String, PathBuf>,
+    search_paths: Vec<String>,
 }
 
 impl Compiler {
@@ -126,7 +127,7 @@ impl Compiler {
         let list = list.map_err(Error::io("read the list of libraries"))?;
         let libraries = list.lines().filter_map(|it| it.split_once('='));
         let libraries = libraries.map(|(name, path)| (name.to_owned(), path.into()));
-        Ok(Self { libraries: libraries.collect() })
+        Ok(Self { libraries: libraries.collect(), search_paths: search_paths() })
     }
 
     /// Returns the command that compiles a program with only the crates that it lists.
@@ -139,7 +140,7 @@ impl Compiler {
         rustc.args(["--crate-name", program.name]);
         rustc.args(program.is_library.then_some("--crate-type=lib"));
         rustc.arg("--out-dir").arg(output(package));
-        rustc.arg(search_path(&process::target_dir().join("debug/deps")));
+        rustc.args(&self.search_paths);
         let features = program.features.iter();
         rustc.args(features.map(|it| format!("--cfg=feature=\"{it}\"")));
         for dependency in package.dependencies(&program.features) {
@@ -173,6 +174,14 @@ impl Compiler {
         }
         Ok(library)
     }
+}
+
+/// Cargo puts each library in its own directory, `build/PACKAGE/HASH/out`.
+fn search_paths() -> Vec<String> {
+    let entries = |directory| fs::read_dir(directory).into_iter().flatten().flatten();
+    let packages = entries(process::target_dir().join("debug/build"));
+    let units = packages.flat_map(|package| entries(package.path()));
+    units.map(|unit| search_path(&unit.path().join("out"))).collect()
 }
 
 fn search_path(directory: &Path) -> String {

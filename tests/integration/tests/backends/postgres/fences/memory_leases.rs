@@ -66,10 +66,10 @@ async fn a_program_that_is_not_a_test_cannot_fence() {
         command
     };
 
-    let in_deps = env::current_exe().unwrap();
-    let without_cargo = command(&in_deps).env_remove("CARGO_MANIFEST_DIR").output();
-    let program = in_deps.with_file_name(format!("program-{}.exe", process::id()));
-    fs::hard_link(&in_deps, &program).unwrap();
+    let test_binary = env::current_exe().unwrap();
+    let without_cargo = command(&test_binary).env_remove("CARGO_MANIFEST_DIR").output();
+    let program = test_binary.with_file_name(format!("program-{}.exe", process::id()));
+    fs::hard_link(&test_binary, &program).unwrap();
     let by_cargo_run = command(&program).env("CARGO_MANIFEST_DIR", ".").output();
     fs::remove_file(program).unwrap();
 
