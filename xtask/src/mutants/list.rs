@@ -286,6 +286,10 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
         "the simulation runs without a message log; each store's consumer tests cover the rule",
     ),
     (
+        "F5",
+        "the simulation runs no SQL; the tests of in-memory leases on real servers cover the rule",
+    ),
+    (
         "F3",
         "the memory backend has no transactions; a test of blocking by fenced transactions \
          covers the rule",
