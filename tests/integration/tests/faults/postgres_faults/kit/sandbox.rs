@@ -1,6 +1,8 @@
 //! Isolates each test in its own database.
 
 use std::collections::BTreeMap;
+use std::iter::once_with;
+use std::thread;
 
 use coordinator_harness::{Postgres, Proxy, Stop, detects_crashes, fresh_database};
 use coordinator_postgres::PostgresConfig;
@@ -34,10 +36,11 @@ impl Store for Sandbox {
     }
 
     fn each_durable() -> impl Iterator<Item = Self> {
-        let cursors = ["watermark", "counter"].into_iter();
-        let sandbox =
-            |cursors| Some(Self::shared()?.with("spill", "always").with("cursors", cursors));
-        cursors.map_while(sandbox)
+        // Any write transaction on the server holds back the watermark. Another test's
+        // `DROP DATABASE` is one, and waits up to a minute for a connection that a proxy has stalled.
+        let watermark = Self::private().map(|it| it.with("cursors", "watermark"));
+        let counter = once_with(|| Some(Self::shared()?.with("cursors", "counter"))).flatten();
+        watermark.into_iter().chain(counter).map(|it| it.with("spill", "always"))
     }
 
     async fn each_alone() -> Tested<Vec<(Postgres, Self)>> {
@@ -116,6 +119,16 @@ impl Sandbox {
         let schema = fresh_database()?;
         let (server, name) = (schema.url().to_owned(), schema.name().to_owned());
         Some(Self::new(server, "schema", name, Some(Box::new(schema))))
+    }
+
+    /// Creates a sandbox that has a server to itself.
+    fn private() -> Option<Self> {
+        let start = || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            runtime.expect("a runtime").block_on(Postgres::start(&[]))
+        };
+        let server = thread::spawn(start).join().unwrap().expect("the server should start")?;
+        Some(Self::new(server.url(), "schema", "ours".to_owned(), Some(Box::new(server))))
     }
 
     /// Creates a sandbox on a private server.
