@@ -54,8 +54,12 @@ const endings = {
     const held = await (await startWork()).lock('spin')
     await held.release()
     parentPort.postMessage('ready')
-    // Termination interrupts a call that is throwing from the addon.
-    for (;;) await (async () => held.progress())().catch(() => {})
+    // Termination interrupts a call that is throwing from the addon. Node can drop a termination when
+    // any native function throws, even its own, and then only stops the worker in its event loop.
+    for (;;) {
+      for (let i = 0; i < 1000; i++) await (async () => held.progress())().catch(() => {})
+      await new Promise(setImmediate)
+    }
   },
   terminate: () => terminateWorker('wait'),
   exitWithWorker: () => once(startWorker('wait'), 'message').then(() => process.exit(3)),
