@@ -41,7 +41,7 @@ async fn a_test_only_checks_the_lease() {
     let lease = coordinator_core::LeaseGuard::lease(&held).cloned();
     let shard = Guard { lease, keyspace: "orders".into(), shard: ShardId::new(0) };
     let error = shard.save_in(&mut tx, 1).await.unwrap_err();
-    assert!(error.to_string().contains("only `fence` accepts"), "{error}");
+    assert!(error.to_string().contains("only accept an in-memory lease"), "{error}");
 
     store.link("a").cut();
     store.link("a").clock_jump(std::time::Duration::from_secs(60));
