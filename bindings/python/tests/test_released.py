@@ -21,7 +21,7 @@ BREAKS = {
     "renamed option": (r"\btime_zone\b", "timezone", r"Node\.schedule: .*time_zone"),
     "removed option": (r"\n +capacity: int.*", "", r"Node\.subscribe: .*capacity"),
     "new required parameter": (r"(def owns\(self, key: str)", r"\1, seed: int", r"owns: .*seed"),
-    "changed default": (r"(others_only: bool =) False", r"\1 True", r"`others_only` changed"),
+    "changed default": (r"(others_only: bool =) False", r"\1 True", r"subscribe: .*`others_only`"),
     "moved parameter": (
         r"(def save_in\(self), (connection: \w+), (position: \w+)",
         r"\1, \3, \2",
