@@ -88,7 +88,7 @@ impl Invariant for NoOrphanLease {
 }
 
 /// Returns when a lease without a guard stopped being needed. A request may hold a gate or part of
-/// a multi-lock until it finishes.
+/// a multi-lock until it finishes, and its last renewal can arrive after its process has exited.
 fn unneeded_since(
     state: &WorldState,
     key: &Key,
@@ -98,7 +98,8 @@ fn unneeded_since(
     let member = LockLease::parse(key, owner).map(|lease| lease.member);
     let earlier = state.requests.iter().take_while(|it| it.began <= granted);
     earlier
-        .filter(|it| state.is_alive(it.process) && state.id(it.process) == member.as_ref())
+        .filter(|it| state.id(it.process) == member.as_ref())
+        .filter(|it| state.is_alive(it.process) || it.finished.is_some())
         .try_fold(granted, |since, it| Some(since.max(it.finished?)))
 }
 
