@@ -9,7 +9,8 @@ pub(crate) type Api = BTreeSet<String>;
 /// Returns the items that were removed or changed (`-`), and the additions that break programs (`+`):
 /// variants and fields of exhaustive types, and required items of released traits.
 pub(crate) fn breaks(released: &Api, current: &Api) -> BTreeSet<String> {
-    let (released, current) = (&canonical(released), &canonical(current));
+    let released = &canonical(released);
+    let current = &canonical(current);
     let closed: Vec<_> = released.iter().filter_map(|item| closed_prefix(item)).collect();
     // Giving a required item a default breaks nothing.
     let removed = released.difference(current).filter(|item| !item.starts_with("required "));
