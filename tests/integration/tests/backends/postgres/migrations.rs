@@ -36,10 +36,12 @@ fn on_lease(store: &Store, statement: &str) -> String {
         .replace("$TOKEN", &OLD_TOKEN.to_string())
 }
 
-/// Connects as 0.1.0, and takes every step of a grant but the last.
+/// Connects as 0.1.0, and takes every step of a grant but the last. The rehearsal caches the grant's
+/// plans. It must come first, because it leaves the session with an idle timeout of 1 s.
 async fn old_candidate(store: &Store) -> Client {
     let old = client(store.schema.url()).await;
-    let steps = "select {schema}.hello(), {schema}.lease_try($ID, 'k', $LOCK, 30000, 10);
+    let steps = "select {schema}.hello(), {schema}.lease_rehearse();
+        select {schema}.lease_try($ID, 'k', $LOCK, 30000, 10);
         select {schema}.lease_announce($ID, 'k', $TOKEN, 30000)";
     old.batch_execute(&on_lease(store, steps)).await.unwrap();
     old
@@ -135,8 +137,6 @@ async fn an_old_grant_that_starts_during_the_upgrade_fails() {
     for version in [1, LAST_RELEASED] {
         let Some(store) = released(version).await else { return };
         let old = old_candidate(&store).await;
-        // Cache the grant's plans, as a waiting process does.
-        old.batch_execute(&store.sql("select {schema}.lease_rehearse()")).await.unwrap();
         let pid: i32 = old.query_one("select pg_backend_pid()", &[]).await.unwrap().get(0);
         store.run(migration_sql(&store.config()).unwrap().strip_suffix("commit;\n").unwrap()).await;
         // Another test that reads the whole database may be waiting for the migration too.
@@ -147,7 +147,8 @@ async fn an_old_grant_that_starts_during_the_upgrade_fails() {
             result = &mut grant => panic!("the grant did not wait for the migration: {result:?}"),
             () = until_rows(&store.client, &waits, 1) => store.run("commit").await,
         }
-        grant.await.expect_err("two holders");
+        let error = grant.await.expect_err("two holders");
+        assert!(error.as_db_error().is_some(), "the server should have refused the grant: {error}");
         let locks = store.locks().await;
         let token = timeout(LONG, granted(&locks, &claim("k", "new"))).await.unwrap();
         assert!(token.get() > OLD_TOKEN);
