@@ -110,8 +110,11 @@ fn is_guarded(key: &Key) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::kit::{Stage, granted, renewed};
+    use coordinator_node::core::{FencingToken, Instance};
+
+    use super::super::kit::{Stage, granted, m, renewed};
     use super::*;
+    use crate::state::Access;
 
     #[test]
     fn a_lease_that_is_renewed_without_a_guard_is_a_violation() {
@@ -131,6 +134,30 @@ mod tests {
         stage.state.is_late_request = false;
         stage.at(74).ok(renewed(0, 5));
         stage.at(80).bad(renewed(0, 5));
+    }
+
+    #[test]
+    fn a_wait_counts_until_it_finishes_even_if_its_process_has_exited() {
+        let (key, owner) = (Key::from("g/lock/a"), MemberId::new("m0"));
+        let (token, ttl) = (FencingToken::new(5), Duration::from_secs(10));
+        let renewal = || {
+            let (key, owner) = (key.clone(), owner.clone());
+            Observation::Store(Event::Renewed { key, owner, token, ttl })
+        };
+        let mut stage = Stage::new(NoOrphanLease::default());
+        stage.ok(Observation::Requests(m(0), Access::Locks));
+        stage.ok(Observation::Store(Event::Granted {
+            key: key.clone(),
+            owner: owner.clone(),
+            instance: Instance::from_bytes([1; 16]),
+            token,
+            ttl,
+        }));
+        stage.at(100).ok(renewal());
+        stage.ok(Observation::Finishes(0));
+        stage.ok(Observation::Ended(m(0)));
+        stage.at(101).ok(renewal());
+        stage.at(140).bad(renewal());
     }
 
     #[test]
