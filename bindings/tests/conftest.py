@@ -12,8 +12,7 @@ import pytest
 from fleet import Fleet
 from scenario import Scenario
 
-# Like the test servers, SQLite shouldn't have to wait for the disk.
-MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
+SQLITE_DIR = os.environ.get("COORDINATOR_TEST_SQLITE_DIR")
 
 
 def required(name):
@@ -48,7 +47,7 @@ def run_scenario(store, directory):
 def runs(request):
     """Runs the selected stores concurrently, because they mostly wait for leases."""
     tests = [test for test in request.session.items if "scenario" in test.fixturenames]
-    with TemporaryDirectory(dir=MEMORY) as directory, ThreadPoolExecutor() as pool:
+    with TemporaryDirectory(dir=SQLITE_DIR) as directory, ThreadPoolExecutor() as pool:
         yield {
             store: pool.submit(run_scenario, store, Path(directory, store))
             for store in {test.callspec.params["scenario"] for test in tests}

@@ -1,8 +1,10 @@
 """Gives each test its own store, and cleans up its processes."""
 
+import os
 import signal
 import uuid
 from contextlib import ExitStack, closing, suppress
+from tempfile import TemporaryDirectory, mkdtemp
 from urllib.parse import unquote, urlsplit
 
 import psycopg
@@ -32,9 +34,15 @@ def memory_url(unique):
     return f"memory:{unique}"
 
 
+@pytest.fixture(scope="session")
+def sqlite_dir():
+    with TemporaryDirectory(dir=os.environ.get("COORDINATOR_TEST_SQLITE_DIR")) as directory:
+        yield directory
+
+
 @pytest.fixture
-def sqlite_url(tmp_path):
-    return f"sqlite:{tmp_path}/fleet.db"
+def sqlite_url(sqlite_dir):
+    return f"sqlite:{mkdtemp(dir=sqlite_dir)}/fleet.db"
 
 
 @pytest.fixture

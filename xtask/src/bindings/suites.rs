@@ -5,7 +5,7 @@ use std::path::{self, Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use coordinator_servers::MySql;
+use coordinator_servers::{MySql, memory_dir};
 
 use super::build::Profile;
 use super::installation::{Installation, MEMBER};
@@ -17,6 +17,7 @@ use crate::report::Steps;
 
 const CLI: &str = "COORDINATOR_TEST_CLI";
 const MYSQL_URL: &str = "COORDINATOR_TEST_MYSQL_URL";
+const SQLITE_DIR: &str = "COORDINATOR_TEST_SQLITE_DIR";
 
 /// The pages whose examples the suites run, relative to `bindings`.
 const MANUAL: &str = "../docs";
@@ -92,6 +93,7 @@ fn test(suites: &[Suite], python: &Path) -> Result<(), Error> {
             servers.set_env(&mut command);
             command.envs(mysql.iter().map(MySql::url).map(|url| (MYSQL_URL, url)));
             command.env(CLI, cli()?).env(MEMBER, Profile::Debug.member());
+            command.env(SQLITE_DIR, memory_dir());
             process::run_for(&mut command, LIMIT)
         });
     }

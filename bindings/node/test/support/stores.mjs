@@ -8,7 +8,7 @@ export const REDIS = { needs: 'REDIS_URL' }
 export const MYSQL = { needs: 'MYSQL_URL' }
 
 export function useSqlite(t, query = '') {
-  t.url = `sqlite:${join(t.directory(), 'fleet.db')}${query}`
+  t.url = `sqlite:${join(t.directory(setting('SQLITE_DIR')), 'fleet.db')}${query}`
 }
 
 export async function usePostgres(t, parameters) {
