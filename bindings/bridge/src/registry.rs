@@ -1,7 +1,7 @@
 //! Tracks a node's services and their callbacks, so that the same work never runs twice in it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use tokio_util::sync::CancellationToken;
 
@@ -17,7 +17,7 @@ pub(crate) struct Entry {
     pub(crate) stopping: CancellationToken,
     pub(crate) ended: CancellationToken,
     /// Why the service has stopped working. The node isn't ready while it has such a service.
-    pub(crate) failure: OnceLock<&'static str>,
+    pub(crate) failure: Mutex<Option<&'static str>>,
 }
 
 impl Entry {
@@ -66,7 +66,7 @@ impl Registry {
         let services = self.services.values().into_iter();
         services
             .filter(|service| !service.is_ending())
-            .filter_map(|service| Some((service.label.clone(), *service.failure.get()?)))
+            .filter_map(|service| Some((service.label.clone(), (*lock(&service.failure))?)))
             .collect()
     }
 

@@ -8,7 +8,7 @@ mod work;
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordinator_node::{
@@ -40,7 +40,7 @@ pub(crate) async fn serve(
         canceled,
         stopping: CancellationToken::new(),
         ended: CancellationToken::new(),
-        failure: OnceLock::new(),
+        failure: Mutex::default(),
     });
     let registry = &session.services;
     let others = registry.add(entry.clone());

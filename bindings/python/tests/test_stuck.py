@@ -66,9 +66,12 @@ def test_stuck_runs_that_hold_every_slot_are_reported_once(member, hang, caplog,
     if abandon_after is None:
         outlast_a_takeover(node)
         assert not ran.is_set()
-        assert node.health().ready
+        health = node.health()
+        assert not health.ready
+        assert any("hold every slot" in failure.error for failure in health.failures)
         hang.set()
     assert ran.wait(DEADLINE)
+    block_until(lambda: node.health().ready)
     assert errors() == ["ERROR"]
 
 

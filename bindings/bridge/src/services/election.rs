@@ -9,6 +9,7 @@ use tracing::{error, warn};
 
 use super::work::Worker;
 use crate::leases::Guard;
+use crate::table::lock;
 
 const DETACHED: &str = "the term ended after the callback had returned, so anything that it left \
                         running may overlap the next leader; this member won't campaign again \
@@ -48,7 +49,7 @@ pub(super) async fn run(
     }
 
     if is_wanted() {
-        service.failure.get_or_init(|| DETACHED);
+        *lock(&service.failure) = Some(DETACHED);
         error!(name, "{DETACHED}; {ADVICE}");
     }
     // Stay registered, so that the health report lists the failure.

@@ -54,7 +54,8 @@ pub(super) async fn run_set(
             rows.into_iter().map(|row| (row.name, row.cron, row.time_zone)).collect();
         Ok::<_, BoxError>(schedules)
     };
-    let slots = options.concurrency.map(|limit| Arc::new(Slots::new(options.name.clone(), limit)));
+    let slots =
+        options.concurrency.map(|limit| Arc::new(Slots::new(worker.service.clone(), limit)));
     let mut set =
         configure!(node.schedules(options.name, source), options, refresh_every, keep_removed);
     if let Some(limit) = options.concurrency {
