@@ -10,11 +10,11 @@ import { CONNECT, convert } from './schemas.js'
 export const MANUAL_STORE = 'memory:manual-test-'
 
 /** `pg` verifies the server's certificate for these URLs, but libpq and Coordinator don't. */
-const UNVERIFIED_TLS = /^postgres(ql)?:.*[?&](ssl=true|sslmode=require)(&|$)/
+const UNVERIFIED_TLS = /^postgres(ql)?:.*[?&]sslmode=require(&|$)/
 const VERIFIED_TLS = /[?&](sslmode=(verify-|no-verify)|sslrootcert=|uselibpqcompat=true)/
 const UNVERIFIED_WARNING =
-  "unlike `pg`, Coordinator doesn't verify the server's certificate for `ssl=true` or " +
-  '`sslmode=require`; use `sslmode=verify-full`, or `sslmode=no-verify` to accept any certificate'
+  "unlike `pg`, Coordinator doesn't verify the server's certificate for `sslmode=require`; " +
+  'use `sslmode=verify-full`, or `sslmode=no-verify` to accept any certificate'
 
 /**
  * Connects to a store and joins a group. Open one node per process, and share it. The node keeps

@@ -150,7 +150,7 @@ test('a node that starts in the background is not ready until its store is', asy
   const store = createServer(socket => socket.destroy()).listen(0, '127.0.0.1')
   t.defer(() => store.close())
   await until(() => store.listening)
-  const url = `postgres://user@127.0.0.1:${store.address().port}/db?ssl=true`
+  const url = `postgres://user@127.0.0.1:${store.address().port}/db?sslmode=require`
   const node = await t.connect({ url, background: true })
   await assert.rejects(node.tryLock('a'), { code: 'COORDINATOR_UNAVAILABLE' })
   const { ready, membership, failures } = node.health()

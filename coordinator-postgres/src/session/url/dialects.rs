@@ -139,8 +139,11 @@ mod tests {
         for (query, mode, verifies) in [
             ("ssl=false", SslMode::Disable, false),
             ("sslaccept=accept_invalid_certs", SslMode::Prefer, false),
-            ("ssl=1", SslMode::Require, false),
-            ("ssl=True", SslMode::Require, false),
+            ("ssl=1", SslMode::Require, true),
+            ("ssl=True", SslMode::Require, true),
+            ("ssl=true", SslMode::Require, true),
+            ("ssl=true&sslmode=require", SslMode::Require, false),
+            ("sslmode=require&ssl=true", SslMode::Require, false),
             ("sslmode=REQUIRED", SslMode::Require, false),
             ("requiressl=1&sslmode=disable", SslMode::Require, false),
             ("sslmode=require&ssl=false", SslMode::Require, false),

@@ -93,9 +93,17 @@ pub(super) fn take(
 /// The last `sslmode` applies, or else `PGSSLMODE`. Other libraries' parameters can only make it stricter.
 fn take_mode(query: &mut Query, uses_tcp: bool) -> UrlResult<Option<TlsMode>> {
     let names = ["sslmode", "ssl", "tls", "ssl_mode", "sslMode", "requiressl", "sslaccept"];
+    let parameters = query.take_all(&names)?;
+    // JDBC and `pg` verify the server for a lone `ssl=true`, although libpq doesn't.
+    if let [only] = &parameters[..]
+        && let ("ssl", Ok(true)) = (only.name, bool::parse(only))
+    {
+        return Ok(Some(VerifyFull));
+    }
+
     let mut libpq_mode = None;
     let mut foreign_mode = None;
-    for parameter in query.take_all(&names)? {
+    for parameter in parameters {
         let mode = Some(match (parameter.name, bool::parse(&parameter)) {
             // As on MySQL and Redis.
             ("tls", Ok(true)) => VerifyFull,
