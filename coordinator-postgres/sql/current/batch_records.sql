@@ -90,7 +90,8 @@ create or replace function {schema}.adopt_position(
     the_key text, its_token bigint, the_table text, the_column text, shard_count integer,
     key_column text, expression text, records_id uuid
 )
-returns void language plpgsql volatile set lock_timeout = '1s' as $$
+returns void language plpgsql volatile
+set lock_timeout = '1s' set plan_cache_mode = force_generic_plan as $$
 declare
     its_shard constant integer := ({schema}.shard_of_key(the_key)).its_shard;
     start record;
@@ -247,8 +248,9 @@ end $$;
 -- Lists every shard of a keyspace. One without a position has passed the lowest possible ID.
 create or replace function {schema}.batch_positions(the_key text, shard_count integer)
 returns table (shard integer, passed bigint, saved_at timestamptz) language sql stable as $$
-    select s, case when c.position ~ '^-?[0-9]{1,19}$' then c.position::bigint
-        else -9223372036854775808 end, c.saved_at
+    -- A bounded repetition in the pattern would take several times as long.
+    select s, case when c.position ~ '^-?[0-9]+$' and length(ltrim(c.position, '-')) <= 19
+        then c.position::bigint else -9223372036854775808 end, c.saved_at
     from generate_series(0, shard_count - 1) as s
     left join {schema}.checkpoint as c on c.shard = s and c.keyspace_id = (
         select a.id from {schema}.assignment as a, {schema}.shard_of_key(the_key) as at

@@ -19,7 +19,8 @@ create or replace function {schema}.wanted_division(
 returns jsonb language plpgsql volatile as $$
 declare
     trimmed text;
-    col record;
+    its_number integer;
+    its_type oid;
 begin
     if key_column = '' then
         trimmed := regexp_replace(expression, '^[[:space:]]+|[[:space:]]+$', '', 'g');
@@ -27,28 +28,39 @@ begin
             else jsonb_build_object('kind', 'expression', 'text', left(trimmed, 250),
                 'hash', encode(sha256(convert_to(trimmed, 'UTF8')), 'hex')) end;
     end if;
-    select a.attnum, t.oid, t.typname, t.typcategory, t.typbasetype into col
-        from pg_catalog.pg_attribute as a join pg_catalog.pg_type as t on t.oid = a.atttypid
+    select a.attnum, a.atttypid into its_number, its_type from pg_catalog.pg_attribute as a
         where a.attrelid = relation and a.attname = key_column and not a.attisdropped;
     if not found then
         perform {schema}.refuse_batch('CO005', format('column "%s" does not exist; pass the key '
             'column''s name in the database as `key`, or SQL as `expression`', key_column));
     end if;
-    while col.typbasetype <> 0 loop
-        select col.attnum, t.oid, t.typname, t.typcategory, t.typbasetype into col
-            from pg_catalog.pg_type as t where t.oid = col.typbasetype;
-    end loop;
-    if col.typcategory <> 'S'
-        and col.oid not in ('int2'::regtype, 'int4'::regtype, 'int8'::regtype, 'uuid'::regtype)
-    then
-        perform {schema}.refuse_batch('CO005', format('key "%s" has type %s; use an integer, text or '
-            'UUID column, or pass SQL that gives an integer as `expression`',
-            key_column, col.oid::regtype));
+    return jsonb_build_object('key', key_column, 'number', its_number,
+        'table', home || '/' || relation::oid, 'kind', {schema}.key_kind(key_column, its_type));
+end $$;
+
+-- Returns the kind of division for a key's type. Every claim calls this, so the usual types don't
+-- need a query.
+create or replace function {schema}.key_kind(key_column text, its_type regtype)
+returns text language plpgsql stable as $$
+declare
+    described record;
+begin
+    if its_type in ('int2'::regtype, 'int4'::regtype, 'int8'::regtype) then
+        return 'integer';
+    elsif its_type in ('text'::regtype, 'varchar'::regtype) then
+        return 'text';
+    elsif its_type = 'uuid'::regtype then
+        return 'uuid';
     end if;
-    return jsonb_build_object('key', key_column, 'number', col.attnum,
-        'table', home || '/' || relation::oid,
-        'kind', case when col.typcategory = 'N' then 'integer' when col.typcategory = 'U' then 'uuid'
-            when col.typname = 'citext' then 'lowercase' else 'text' end);
+    select t.typname, t.typcategory, t.typbasetype into described
+        from pg_catalog.pg_type as t where t.oid = its_type;
+    if described.typbasetype <> 0 then
+        return {schema}.key_kind(key_column, described.typbasetype);
+    elsif described.typcategory <> 'S' then
+        perform {schema}.refuse_batch('CO005', format('key "%s" has type %s; use an integer, text or '
+            'UUID column, or pass SQL that gives an integer as `expression`', key_column, its_type));
+    end if;
+    return case described.typname when 'citext' then 'lowercase' else 'text' end;
 end $$;
 
 -- Returns an integer expression for a division by a key, and otherwise null. Text is hashed to the

@@ -12,7 +12,7 @@ declare
     known bigint;
     announced bigint;
 begin
-    select * into at from {schema}.shard_of_key(the_key);
+    at := {schema}.shard_of_key(the_key);
     if at.its_shard is not null then
         perform {schema}.fence_shard(the_key, at.its_group, at.its_keyspace, at.its_shard,
             its_token);
@@ -41,7 +41,7 @@ declare
     at record;
     the_id uuid;
 begin
-    select * into at from {schema}.shard_of_key(the_key);
+    at := {schema}.shard_of_key(the_key);
     if at.its_shard is null then
         perform {schema}.refuse_unknown(the_key);
     end if;
@@ -59,7 +59,7 @@ declare
     known {schema}.checkpoint;
     announced bigint;
 begin
-    select * into at from {schema}.shard_of_key(the_key);
+    at := {schema}.shard_of_key(the_key);
     if at.its_shard is null then
         perform {schema}.refuse_unknown(the_key);
     end if;

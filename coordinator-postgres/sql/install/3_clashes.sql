@@ -41,7 +41,7 @@ begin
                     limit_catch_up parse_batch_record read_batch_record recorded_division row_witness
                     save_batch_record source_division switch_division wanted_division
                     write_batch_record adopt_position follow_key is_same_row_widened passed_witness
-                    reserve_division'),
+                    reserve_division key_kind'),
                 (8, 'has_exited is_unused_fence schema_version_8 sweep_stale_rows terminations
                     commit_error fence_transaction log_append select_ids
                     track_sessions')

@@ -19,6 +19,8 @@ use super::{BatchConfig, BatchError};
 use crate::fence::FenceStatement;
 use crate::transaction::PgTx;
 
+const SHOW_ISOLATION: &str = "show transaction_isolation";
+
 /// The next part of a table that a shard can read. Get it from `OwnedShard::batches`, and then
 /// claim it in a transaction of its own.
 ///
@@ -88,7 +90,9 @@ impl Batch {
     /// If you drop the future, roll back the transaction.
     pub async fn claim_in(&self, tx: &mut impl PgTx) -> Result<ClaimedBatch, BatchError> {
         let _watch = self.consumer.guard.__watch_fence();
-        let mut step = self.first_step()?;
+        // Unlike some drivers, these can send both commands in one round trip.
+        let both = self.command(format!("{}; {SHOW_ISOLATION}", self.lock_sql()))?;
+        let mut step = Step::Run(Stage::Isolation, both);
         loop {
             match step {
                 Step::Run(stage, statement) => {
@@ -119,11 +123,14 @@ impl Batch {
         }
     }
 
+    fn first_step(&self) -> Result<Step, BatchError> {
+        Ok(Step::Run(Stage::Lock, self.command(self.lock_sql())?))
+    }
+
     /// Locks the table, so that nothing rewrites it or moves its rows after the snapshot is taken.
     /// Only `claim_next_batch` takes a snapshot.
-    fn first_step(&self) -> Result<Step, BatchError> {
-        let lock = format!("lock table {} in access share mode", quoted_name(&self.bound.names));
-        Ok(Step::Run(Stage::Lock, self.command(lock)?))
+    fn lock_sql(&self) -> String {
+        format!("lock table {} in access share mode", quoted_name(&self.bound.names))
     }
 
     fn step_after(&self, stage: Stage, value: Option<&str>) -> Result<Step, BatchError> {
@@ -133,7 +140,7 @@ impl Batch {
         };
         Ok(match (stage, value) {
             (Stage::Lock, _) => {
-                let show = self.command("show transaction_isolation".to_owned())?;
+                let show = self.command(SHOW_ISOLATION.to_owned())?;
                 Step::Run(Stage::Isolation, show.returning("transaction_isolation"))
             }
             (Stage::Isolation, Some("read committed" | "read uncommitted"))
