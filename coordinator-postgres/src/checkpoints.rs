@@ -1,6 +1,8 @@
 //! Shard checkpoints, each fenced by the highest token that has claimed it. Every operation is a
 //! single statement.
 
+mod batches;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use coordinator_core::{
 };
 use uuid::Uuid;
 
+use self::batches::{Batcher, Operation, Request};
 use crate::assignments::keyspace_id;
 use crate::blockers::{Blockers, FenceRow};
 use crate::connections::Connections;
@@ -21,11 +24,7 @@ use crate::row_lock_retry::RowLockRetry;
 use crate::store_error::{StoreError, unsigned};
 use crate::verdict::Verdict;
 
-const LOAD: &str =
-    "select busy, fenced_by, saved from {schema}.load_checkpoint($1, $2, $3, $4, $5)";
 const ANNOUNCE: &str = "select {schema}.announce_claim($1, $2, $3)";
-const SAVE: &str =
-    "select verdict, fenced_by from {schema}.save_checkpoint($1, $2, $3, $4, $5, $6, $7)";
 const LIST: &str = "select shard, fence, position from {schema}.checkpoint where keyspace_id = $1";
 /// Pages by the primary key, so that no statement holds up the session's heartbeats for long.
 const KEYSPACES: &str = "select distinct on (keyspace_id) keyspace_id::text as id, keyspace \
@@ -51,12 +50,19 @@ const STORE_TIME: &str = "select clock / 1000, intact_since / 1000 from {schema}
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
     connections: Arc<Connections>,
+    loads: Batcher,
+    saves: Batcher,
     blockers: Blockers,
 }
 
 impl Checkpoints {
     pub(crate) fn new(connections: Arc<Connections>) -> Self {
-        Self { connections, blockers: Blockers::default() }
+        Self {
+            loads: Batcher::start(&connections, Operation::Load),
+            saves: Batcher::start(&connections, Operation::Save),
+            blockers: Blockers::default(),
+            connections,
+        }
     }
 }
 
@@ -68,15 +74,12 @@ impl CheckpointRequests for Checkpoints {
         shard: ShardId,
         token: FencingToken,
     ) -> Result<Load, StoreError> {
-        let id = keyspace_id(group, keyspace);
-        let shard = i32::from(shard.get());
-        let token = i64::from(token);
-        let parameters: [&dyn Param; _] =
-            [&id, &shard, &group.as_str(), &keyspace.as_str(), &token];
+        let request = Request::new(group, keyspace, shard, token);
+        let Request { id, shard, token, .. } = request;
         let fence = FenceRow::Checkpoint { keyspace: id, shard };
         let mut retry = RowLockRetry::default();
         loop {
-            let row = self.connections.call_prepared_row(LOAD, &parameters).await?;
+            let row = self.loads.send(request.clone()).await?;
             if let Some(by) = row.read::<Option<i64>>(1)? {
                 return Ok(Load::Fenced { by: FencingToken::new(unsigned(by)) });
             }
@@ -96,22 +99,14 @@ impl CheckpointRequests for Checkpoints {
     }
 
     async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, StoreError> {
-        let number = i64::try_from(checkpoint.number).unwrap_or(i64::MAX);
-        let id = keyspace_id(&checkpoint.group, &checkpoint.keyspace);
-        let shard = i32::from(checkpoint.shard.get());
-        let fence = FenceRow::Checkpoint { keyspace: id, shard };
-        let parameters: [&dyn Param; _] = [
-            &id,
-            &shard,
-            &checkpoint.group.as_str(),
-            &checkpoint.keyspace.as_str(),
-            &i64::from(checkpoint.token),
-            &number,
-            &checkpoint.position.as_str(),
-        ];
+        let Checkpoint { group, keyspace, shard, token, number, position, .. } = checkpoint;
+        let mut request = Request::new(group, keyspace, *shard, *token);
+        request.number = i64::try_from(*number).unwrap_or(i64::MAX);
+        request.position = Some(position.clone());
+        let fence = FenceRow::Checkpoint { keyspace: request.id, shard: request.shard };
         let mut retry = RowLockRetry::default();
         loop {
-            let row = self.connections.call_row(SAVE, &parameters).await?;
+            let row = self.saves.send(request.clone()).await?;
             let by: Option<i64> = row.read(1)?;
             let verdict = row.verdict(0)?;
             if verdict != Verdict::RowLocked {

@@ -3,6 +3,7 @@
 mod batches;
 mod bus;
 mod catalog;
+mod checkpoint_batches;
 mod clock_steps;
 mod consumer_versions;
 mod deaths;
