@@ -138,10 +138,10 @@ async fn inferred_version(client: &Client, schema: &Schema) -> Result<i32, Conne
 /// Returns the latest version in `history`, 0 if the table is empty, or `None` if the table doesn't
 /// exist. The column `program` distinguishes it from an application's table of the same name.
 async fn recorded_version(client: &Client, schema: &Schema) -> Result<Option<i32>, ConnectError> {
-    let query = "select exists (select from pg_catalog.pg_class as class \
-        join pg_catalog.pg_namespace as space on space.oid = class.relnamespace \
-        join pg_catalog.pg_attribute as field on field.attrelid = class.oid \
-        where space.nspname = $1 and class.relname = 'history' and field.attname = 'program')";
+    // A new session takes much longer to plan the equivalent join.
+    let query = "select exists (select from pg_catalog.pg_attribute where attname = 'program' \
+        and attrelid = (select oid from pg_catalog.pg_class where relname = 'history' \
+            and relnamespace = (select oid from pg_catalog.pg_namespace where nspname = $1)))";
     let name = schema.as_str();
     let exists: bool = client
         .query_typed_one(query, &[(&name, Type::TEXT)])

@@ -67,8 +67,8 @@ pub(crate) async fn dial_control(
     }
 }
 
-/// A listening session that has only logged in.
-type DialedListener = Result<(Session, ServerInfo), ConnectError>;
+/// A listening session that may turn out to be behind a pooler.
+type DialedListener = Result<Session, ConnectError>;
 
 pub(super) struct SessionFactory {
     pub(super) config: PostgresConfig,
@@ -98,7 +98,7 @@ impl SessionFactory {
     }
 
     /// Opens the first control session, and migrates the schema. While the server checks its data,
-    /// also opens the connection for [`first_listener`](Self::first_listener).
+    /// also opens the session for [`first_listener`](Self::first_listener).
     pub(super) async fn first_control(
         &self,
     ) -> Result<(Session, Option<DialedListener>), ConnectError> {
@@ -115,7 +115,11 @@ impl SessionFactory {
             if self.config.is_read_only {
                 return Ok(None);
             }
-            Ok(Some(self.dial_listener().await))
+            let listening = async {
+                let (session, server_info) = self.dial_listener().await?;
+                self.with_setup_timeout(self.listen(session, server_info)).await
+            };
+            Ok(Some(listening.await))
         };
         let ((), listener) = tokio::try_join!(biased; setup, Box::pin(listener))?;
         Ok((session, listener))
@@ -233,11 +237,8 @@ impl SessionFactory {
         dialed: Option<DialedListener>,
         control: &ReconnectingSession,
     ) -> Result<Option<Session>, ConnectError> {
-        let mut listener = match dialed {
-            None => return Ok(None),
-            // The control session has just checked the data, so don't wait for another check.
-            Some(Ok((session, info))) => self.with_setup_timeout(self.listen(session, info)).await,
-            Some(Err(error)) => Err(error),
+        let Some(mut listener) = dialed else {
+            return Ok(None);
         };
         let is_proxied = listener.as_ref().is_ok_and(Session::has_substitute_pid);
         if is_proxied
@@ -301,7 +302,7 @@ impl SessionFactory {
         .await
     }
 
-    async fn dial_listener(&self) -> DialedListener {
+    async fn dial_listener(&self) -> Result<(Session, ServerInfo), ConnectError> {
         let session = self.target.dial(Some(options(&self.config))).await?;
         let handshake = server_info::handshake(&session, &self.target);
         let server_info = self.with_setup_timeout(handshake).await?;
