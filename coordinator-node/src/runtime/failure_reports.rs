@@ -26,7 +26,8 @@ pub(crate) const REMEMBERED_FOR: Duration = Duration::from_mins(10);
 /// How long a leader's failure stays published, whether or not its member is alive. A member's exit
 /// and a full page count as problems for just as long.
 pub(crate) const LEADER_REMEMBERED_FOR: Duration = Duration::from_mins(2);
-/// Limits the reports of departed members on one page, because every failing member reads them.
+/// Limits the reports of departed members on one page, because every failing member reads them. A
+/// report that makes its work count as failing is kept anyway.
 const MAX_DEPARTED_REPORTS: usize = 4;
 
 /// The prefix of [`FailureReport::keyspace`] for a schedule set's invalid rows. The set's name follows.
@@ -136,8 +137,11 @@ impl FailureReport {
 
     /// Returns whether the same work failed the same way, as it does after a restart.
     pub fn repeats(&self, other: &Self) -> bool {
+        self.error == other.error && self.is_for_same_work(other)
+    }
+
+    fn is_for_same_work(&self, other: &Self) -> bool {
         self.keyspace == other.keyspace
-            && self.error == other.error
             && self.work.iter().map(|(work, _)| work).eq(other.work.iter().map(|(work, _)| work))
     }
 
@@ -271,11 +275,17 @@ impl Update<'_> {
         departed.sort_by_key(|report| Reverse(report.at));
         let mut kept = Vec::new();
         for report in departed {
-            if !self.reports.iter().chain(&kept).any(|newer| newer.repeats(&report)) {
+            let is_failing = |it: &FailureReport| {
+                matches!(it.subject(), Subject::Leader(_)) || it.is_recent_exit(self.unix_millis)
+            };
+            let newer = || self.reports.iter().chain(&kept);
+            let is_needed = is_failing(&report)
+                && !newer().any(|newer| is_failing(newer) && newer.is_for_same_work(&report));
+            let has_room = kept.len() < MAX_DEPARTED_REPORTS;
+            if is_needed || has_room && !newer().any(|newer| newer.repeats(&report)) {
                 kept.push(report);
             }
         }
-        kept.truncate(MAX_DEPARTED_REPORTS);
         kept
     }
 }
@@ -342,6 +352,19 @@ mod tests {
         let page = publish(old.clone(), &new);
         assert_eq!(page[0], new);
         assert_eq!(page[1..], old[old.len() - MAX_DEPARTED_REPORTS..]);
+    }
+
+    #[test]
+    fn every_election_and_keyspace_that_counts_as_failing_keeps_a_report() {
+        let failure = |member: u8| {
+            let report = report(member, NOW + u64::from(member));
+            let (name, error) = (member % 10, format!("{}, {MEMBER_EXITED}", report.error));
+            let prefix = if name < 5 { FAILING_LEADER } else { "k" };
+            FailureReport { keyspace: format!("{prefix}{name}").into(), error, ..report }
+        };
+        let old: Vec<_> = (1..=30).map(failure).collect();
+        let page = publish(old.clone(), &report(WRITER, NOW));
+        assert_eq!(page[1..], old[20..]);
     }
 
     #[test]
