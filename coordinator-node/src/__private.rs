@@ -17,6 +17,7 @@ pub use crate::runtime::context::EarlyStop;
 use crate::runtime::failure_reports::FailureReports;
 pub use crate::runtime::failure_reports::{CRONTAB_PROBLEM, FailureReport, Subject};
 use crate::runtime::member_name;
+pub use crate::runtime::member_name::host_name;
 pub use crate::runtime::redaction::redacted;
 #[cfg(feature = "schedule")]
 pub use crate::schedule::{CRONTAB_KEY, Crontabs, Origin, crontab_versions, settle_requests};

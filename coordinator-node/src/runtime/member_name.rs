@@ -10,22 +10,31 @@ const ELLIPSIS: &str = "..";
 
 /// Returns `HOST-PID-RANDOM`. Containers can share the first two parts, as can one process's nodes.
 pub(crate) fn of_this_process(random: u32) -> MemberId {
-    let host = hostname::get().unwrap_or_default();
-    name(&host.to_string_lossy(), std::process::id(), random).into()
+    name(&host_name(), std::process::id(), random).into()
 }
 
-fn name(host: &str, pid: u32, random: u32) -> String {
-    let suffix = format!("-{pid}-{random:08x}");
-    let room = MAX_BYTES - suffix.len();
-    // Operators pass names to commands, where they must not need quotes or look like flags.
+/// Returns the machine's name in a form that a member name can start with.
+pub fn host_name() -> String {
+    plain(&hostname::get().unwrap_or_default().to_string_lossy())
+}
+
+/// Operators pass names to commands, where they must not need quotes or look like flags.
+fn plain(host: &str) -> String {
     let is_plain = |it: &char| it.is_ascii_alphanumeric() || "-_.".contains(*it);
     let plain: String = host.chars().filter(is_plain).collect();
-    let mut host = plain.trim_start_matches(['-', '.']);
+    match plain.trim_start_matches(['-', '.']) {
+        "" => "member".to_owned(),
+        host => host.to_owned(),
+    }
+}
+
+fn name(mut host: &str, pid: u32, random: u32) -> String {
+    let suffix = format!("-{pid}-{random:08x}");
+    let room = MAX_BYTES - suffix.len();
     if host.len() > room {
         host = host.split_once('.').map_or(host, |(first_label, _)| first_label);
     }
     match host.len() {
-        0 => format!("member{suffix}"),
         length if length <= room => format!("{host}{suffix}"),
         length => {
             let head = &host[..room - ELLIPSIS.len() - TAIL_BYTES];
@@ -50,7 +59,7 @@ mod tests {
             ("-Zoë's Mac\n", 42, "ZosMac-42"),
             ("", 42, "member-42"),
         ] {
-            let name = name(host, pid, 0xabc);
+            let name = name(&plain(host), pid, 0xabc);
             assert_eq!(name, format!("{expected}-00000abc"));
             assert!(name.len() <= MAX_BYTES, "{name}");
         }

@@ -8,7 +8,7 @@ use std::{fs, process};
 
 use anyhow::{Context as _, ensure};
 use coordinator_core::{MAX_TTL, MIN_TTL};
-use coordinator_node::__private::{EarlyStop, start_in_quarantine, stop_early};
+use coordinator_node::__private::{EarlyStop, host_name, start_in_quarantine, stop_early};
 use coordinator_node::{Backend, Node, NodeBuilder, StartError};
 use tracing::info;
 
@@ -63,7 +63,7 @@ pub(super) async fn join(
     }
     let member = match &options.member {
         Some(name) => name.clone(),
-        None => default_name()?,
+        None => default_name(),
     };
 
     let attempt = || {
@@ -113,15 +113,15 @@ fn check_ttl(ttl: Duration, max_ttl: Duration) -> anyhow::Result<()> {
 
 /// Returns `HOST-PID`. Containers can share both the host name and the PID, so their names also get
 /// a random part.
-fn default_name() -> nix::Result<String> {
-    let host = nix::unistd::gethostname()?;
+fn default_name() -> String {
+    let host = host_name();
     let pid = process::id();
     let namespace = fs::metadata("/proc/self/ns/pid");
     if pid == 1 || namespace.is_ok_and(|metadata| metadata.ino() != HOST_PID_NAMESPACE) {
         let random = RandomState::new().hash_one(pid) & 0xFF_FFFF;
-        return Ok(format!("{}-{random:06x}-{pid}", host.display()));
+        return format!("{host}-{random:06x}-{pid}");
     }
-    Ok(format!("{}-{pid}", host.display()))
+    format!("{host}-{pid}")
 }
 
 async fn start(builder: NodeBuilder, max_ttl: Duration) -> anyhow::Result<Node> {

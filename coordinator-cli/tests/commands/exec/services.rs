@@ -90,6 +90,22 @@ fn containers_that_share_a_hostname_get_different_names() {
 }
 
 #[test]
+fn a_generated_name_needs_no_quotes_and_does_not_look_like_a_flag() {
+    let (Some(unshare), Some(python)) = (Tool::PidNamespace.or_skip(), Tool::Python.or_skip())
+    else {
+        return;
+    };
+    let code = r#"import os, socket, sys
+socket.sethostname("-web 1"); os.execv(sys.argv[1], sys.argv[1:])"#;
+    let wrapper =
+        format!(r#"exec {} -ru {} -c '{code}' "$@""#, unshare.display(), python.display());
+    let lab = Lab::new();
+    let mut process = from_shell(&lab, &wrapper, "--lock a", "echo $COORDINATOR_MEMBER");
+    assert!(process.end().success());
+    assert!(process.seen.lines().any(|line| line.starts_with("web1-")), "{}", process.seen);
+}
+
+#[test]
 fn pid_1_reaps_orphans_while_no_program_is_running() {
     // A zombie keeps its entry in /proc.
     let setup = "exec 3<&0; read line <&3 & orphan=$!
