@@ -98,6 +98,7 @@ async fn run_until_stopped(
         // The node logs shutdown errors itself.
         supervisor.node.shutdown().await.ok();
         supervisor.shared.notifier.finish().await;
+        supervisor.shared.releaser.dismiss();
         outcome
     });
     let mut received = None;

@@ -101,6 +101,11 @@ impl Releaser {
         }
     }
 
+    /// Kills the releaser now. An exit by a signal doesn't drop the clones that tasks still have.
+    pub(super) fn dismiss(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
     pub(super) fn pid(&self) -> Option<Pid> {
         self.update(|running| Ok(running.process.pid()))
     }

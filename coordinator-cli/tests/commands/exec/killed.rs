@@ -238,6 +238,25 @@ fn the_releaser_is_idle_and_shows_no_url_while_the_supervisor_lives() {
 }
 
 #[test]
+fn the_releaser_does_nothing_after_a_graceful_stop() {
+    let Some((server, url)) = start_redis() else {
+        return;
+    };
+    let mut admin = server.connection().unwrap();
+    let lab = Lab::new();
+    for mode in ["--elect a", "--shards b --count 1", "--items c --items-command echo_x"] {
+        let mut member = lab.exec(&options(&url, mode), "echo ready; exec sleep 1000");
+        member.after("ready");
+        admin.ask(&["CONFIG", "RESETSTAT"]).unwrap();
+        member.child.signal(SIGTERM);
+        // This also waits for the releaser, which shares the output.
+        member.end();
+        let connections = admin.info("stats", "total_connections_received").unwrap();
+        assert_eq!(connections.as_deref(), Some("0"), "{mode}");
+    }
+}
+
+#[test]
 fn the_releaser_gives_up_if_the_store_does_not_respond() {
     let Some((server, url)) = start_redis() else {
         return;
