@@ -13,6 +13,7 @@ from contenders import AFTER_ASYNCIO, OURS, PEERS, TTL, Contender, Worker, alter
 from measurements import contention, failover, lock_cost
 from messages import message_rates, quiet_messages
 from report import table, tables
+from scaling import scaling
 from table_consumers import quiet_table, table_backlog
 from topic_consumers import topic_backlog
 
@@ -91,6 +92,7 @@ GROUPS: dict[str, tuple[Callable[[int], None], int]] = {
     "quiet-messages": (quiet_messages, 1),
     "table": (table_backlog, 3),
     "quiet-table": (quiet_table, 1),
+    "scaling": (scaling, 3),
 }
 
 

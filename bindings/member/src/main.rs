@@ -5,6 +5,7 @@
 mod bench;
 mod clock;
 mod fleet;
+mod scale;
 
 use std::env;
 use std::time::Duration;
@@ -16,6 +17,11 @@ const USAGE: &str = "usage: coordinator-member fleet|bench URL GROUP MEMBER TTL_
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> WorkResult {
     let arguments: Vec<String> = env::args().skip(1).collect();
+    if let [mode, rest @ ..] = &arguments[..]
+        && mode == "scale"
+    {
+        return scale::run(rest.to_vec()).await;
+    }
     let [mode, url, group, member, ttl] = <[String; 5]>::try_from(arguments).or(Err(USAGE))?;
     let ttl = Duration::from_secs(ttl.parse()?);
     let builder = Node::builder(group).url(url).member(member).ttl(ttl);

@@ -7,7 +7,7 @@ use coordinator_servers::{
 };
 
 use super::build::Profile;
-use super::installation::{Installation, MEMBER};
+use super::installation::{CLI, Installation, MEMBER};
 use super::tools::{command, source};
 use crate::error::Error;
 use crate::process;
@@ -18,7 +18,7 @@ const DEBUG: &str = "--debug";
 /// Production settings, as in `cargo xtask bench postgres`.
 const POSTGRES_SETTINGS: &[(&str, &str)] = &[("fsync", "on"), ("shared_buffers", "128MB")];
 
-const LIMIT: Duration = Duration::from_mins(10);
+const LIMIT: Duration = Duration::from_mins(20);
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     let has = |flag| arguments.iter().any(|argument| argument == flag);
@@ -28,13 +28,15 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     // Listing the groups first catches an invalid argument before the long build.
     let mut list = command("python3", &source("bench"));
     list.args(["-B", "run.py", "--list"]).args(&arguments);
-    process::run_silently(list.env(MEMBER, profile.member()))?;
+    let programs = [(MEMBER, profile.member()), (CLI, profile.command())];
+    process::run_silently(list.envs(programs.clone()))?;
     if has("--list") || has("--help") || has("-h") {
         return Ok(());
     }
     let (postgres, redis) = (Binaries::find()?, RedisProgram::find()?);
 
     profile.build_all()?;
+    profile.build_command()?;
     let installation = Installation::new(profile)?;
     let project = installation.copy_all("bench")?;
     installation.install_tarball(&project)?;
@@ -47,6 +49,6 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     let redis = Redis::start(&redis, &[])?;
     let mut bench = venv.command("python", &project);
     bench.envs([(POSTGRES_URL, postgres.url()), (REDIS_URL, redis.url())]);
-    bench.env(MEMBER, profile.member());
+    bench.envs(programs);
     process::run_for(bench.arg("run.py").args(arguments), LIMIT)
 }

@@ -10,7 +10,8 @@ use crate::error::Error;
 use crate::process;
 use crate::released::sources::{self, BASELINE, copy};
 
-/// The variable that holds the path of the Rust member.
+/// The variables that hold the paths of the command and of the Rust member.
+pub(super) const CLI: &str = "COORDINATOR_TEST_CLI";
 pub(super) const MEMBER: &str = "COORDINATOR_TEST_MEMBER";
 
 /// A temporary directory with the same layout as the repository.

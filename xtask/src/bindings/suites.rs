@@ -8,14 +8,13 @@ use std::time::Duration;
 use coordinator_servers::{MySql, memory_dir};
 
 use super::build::Profile;
-use super::installation::{Installation, MEMBER};
+use super::installation::{CLI, Installation, MEMBER};
 use super::tools::{DEFAULT_PYTHON, REQUIREMENTS, npm};
 use crate::error::Error;
 use crate::process;
 use crate::provision::{Servers, languages, mysql};
 use crate::report::Steps;
 
-const CLI: &str = "COORDINATOR_TEST_CLI";
 const MYSQL_URL: &str = "COORDINATOR_TEST_MYSQL_URL";
 const SQLITE_DIR: &str = "COORDINATOR_TEST_SQLITE_DIR";
 
