@@ -142,6 +142,7 @@ mod tests {
             ("ssl=1", SslMode::Require, true),
             ("ssl=True", SslMode::Require, true),
             ("ssl=true", SslMode::Require, true),
+            ("ssl=true&ssl=true", SslMode::Require, true),
             ("ssl=true&sslmode=require", SslMode::Require, false),
             ("sslmode=require&ssl=true", SslMode::Require, false),
             ("sslmode=REQUIRED", SslMode::Require, false),

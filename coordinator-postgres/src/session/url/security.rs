@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use coordinator_backend_kit::__private::TlsMode::{
     self, Disable, Prefer, Require, VerifyCa, VerifyFull,
 };
-use coordinator_backend_kit::__private::{FromParameter, Query, TlsSettings, UrlError, UrlResult};
+use coordinator_backend_kit::__private::{
+    FromParameter, Parameter, Query, TlsSettings, UrlError, UrlResult,
+};
 use tokio_postgres::config::{ChannelBinding, Config, SslMode, SslNegotiation};
 
 /// sqlx's names.
@@ -95,9 +97,8 @@ fn take_mode(query: &mut Query, uses_tcp: bool) -> UrlResult<Option<TlsMode>> {
     let names = ["sslmode", "ssl", "tls", "ssl_mode", "sslMode", "requiressl", "sslaccept"];
     let parameters = query.take_all(&names)?;
     // JDBC and `pg` verify the server for a lone `ssl=true`, although libpq doesn't.
-    if let [only] = &parameters[..]
-        && let ("ssl", Ok(true)) = (only.name, bool::parse(only))
-    {
+    let is_ssl_true = |it: &Parameter| it.name == "ssl" && matches!(bool::parse(it), Ok(true));
+    if !parameters.is_empty() && parameters.iter().all(is_ssl_true) {
         return Ok(Some(VerifyFull));
     }
 
