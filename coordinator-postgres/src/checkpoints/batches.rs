@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use coordinator_core::{ErrorKind, FencingToken, Group, Keyspace, Position, ShardId};
+use coordinator_core::{
+    ErrorKind, FencingToken, Group, Keyspace, MAX_POSITION_BYTES, Position, ShardId,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio_postgres::Row;
 use tokio_util::task::AbortOnDropHandle;
@@ -98,24 +100,35 @@ async fn send_all(
     operation: Operation,
     mut requests: mpsc::Receiver<Queued>,
 ) {
-    let mut batch = Vec::new();
-    while requests.recv_many(&mut batch, MAX_BATCH).await > 0 {
-        batch.retain(|queued| !queued.reply.is_closed());
-        if batch.is_empty() {
-            continue;
-        }
-        match execute(&connections, operation, &batch).await {
-            // A text that the database's encoding can't represent must only fail its own request.
-            Err(error) if error.kind() == ErrorKind::Rejected && batch.len() > 1 => {
-                for queued in batch.drain(..) {
-                    let alone = [queued];
-                    let rows = execute(&connections, operation, &alone).await;
-                    reply(alone, rows);
+    let mut received = Vec::new();
+    while requests.recv_many(&mut received, MAX_BATCH).await > 0 {
+        while let Some(batch) = take_batch(&mut received) {
+            match execute(&connections, operation, &batch).await {
+                // A text that the database's encoding can't represent must only fail its own request.
+                Err(error) if error.kind() == ErrorKind::Rejected && batch.len() > 1 => {
+                    for queued in batch {
+                        let alone = [queued];
+                        let rows = execute(&connections, operation, &alone).await;
+                        reply(alone, rows);
+                    }
                 }
+                rows => reply(batch, rows),
             }
-            rows => reply(batch.drain(..), rows),
         }
     }
+}
+
+/// Takes the first requests whose callers are still waiting. Together they save no more than one
+/// large position, because a long upload without a response looks like a dead connection.
+fn take_batch(received: &mut Vec<Queued>) -> Option<Vec<Queued>> {
+    received.retain(|queued| !queued.reply.is_closed());
+    let mut bytes = 0;
+    let fitting = received.iter().take_while(|queued| {
+        bytes += queued.request.position.as_ref().map_or(0, |position| position.as_str().len());
+        bytes <= MAX_POSITION_BYTES
+    });
+    let count = fitting.count().max(1);
+    (!received.is_empty()).then(|| received.drain(..count).collect())
 }
 
 fn reply(batch: impl IntoIterator<Item = Queued>, rows: Result<Vec<Row>, StoreError>) {

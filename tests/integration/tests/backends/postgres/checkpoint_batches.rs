@@ -42,6 +42,21 @@ async fn concurrent_requests_share_commits_and_get_their_own_results() -> anyhow
 }
 
 #[tokio::test]
+async fn large_positions_are_saved_one_at_a_time() -> anyhow::Result<()> {
+    let Some(store) = Store::shared().await else { return Ok(()) };
+    let checkpoints = backend(store.config()).await.checkpoints.unwrap();
+    let mut all = [0, 1, 2, 3].map(checkpoint);
+    for it in &mut all {
+        checkpoints.load(&it.group, &it.keyspace, it.shard, it.token).await?;
+        it.position = Position::new("x".repeat(40_000));
+    }
+    try_join_all(all.iter().map(|it| checkpoints.save(it))).await?;
+    let commits = "select count(distinct xmin::text) from {schema}.checkpoint";
+    assert_eq!(store.scalar::<i64>(commits).await, 4);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_locked_or_rejected_request_does_not_hold_back_its_batch() -> anyhow::Result<()> {
     let Some(store) = Store::shared().await else { return Ok(()) };
     let checkpoints = backend(store.config()).await.checkpoints.unwrap();
