@@ -53,8 +53,9 @@ async fn replay(node: &Node, shard: &OwnedShard) -> Result<f64> {
 }
 
 async fn consume(shard: &OwnedShard, interval: Duration, count: u32) -> Result<f64> {
-    let started = Instant::now();
+    // A keyspace's first consumer waits for a second, so that publishers notice it.
     let mut messages = shard.consume(&TOPIC).await?.save_every(interval);
+    let started = Instant::now();
     for _ in 0..count {
         messages.next().await?.context("the consumer ended")?;
     }
