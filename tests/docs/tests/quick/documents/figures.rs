@@ -42,7 +42,7 @@ fn the_capacity_table_rounds_the_measured_lock_rates() -> TestResult {
     };
     let capacity = table(&documents["docs/stores.md"], "## Capacity")?;
     for (store, rate) in [
-        ("[Postgres]", measured("## Headlines", "Locks from 16 processes")?),
+        ("[Postgres]", measured("## Locks in a fleet", "Postgres, 16 workers")?),
         ("[Redis]", measured("## Locks in a fleet", "Redis, 16 workers")?),
         ("[MySQL]", measured("## Locks in a fleet", "MariaDB, 16 workers")?),
         // This benchmark gives milliseconds per lock.
