@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinator_memory::Event;
-use coordinator_node::core::{Key, MemberId};
+use coordinator_node::core::{Incarnation, Key, MemberId};
 
 use super::{Invariant, Verdict, ensure};
 use crate::observation::Observation;
@@ -20,6 +20,8 @@ pub struct TrustWithinLease {
     /// The expiry and the TTL of each grant.
     leases: BTreeMap<(Key, u64), (Duration, Duration)>,
     members: BTreeMap<MemberId, Duration>,
+    /// The incarnation of each member's latest join.
+    joined: BTreeMap<MemberId, Incarnation>,
     /// The expiry times in effect when the store lost its data. The store may have recorded earlier
     /// times since then, but its quarantine lasts until the original ones have passed (I2).
     forgotten: BTreeMap<MemberId, Duration>,
@@ -77,13 +79,18 @@ impl Invariant for TrustWithinLease {
                 self.leases.insert(place, (state.wall() + *ttl, *ttl));
                 Ok(())
             }
-            Observation::Store(Event::Joined { id, .. }) => {
+            Observation::Store(Event::Joined { id, incarnation, .. }) => {
+                self.joined.insert(id.clone(), *incarnation);
                 self.forgotten.remove(id);
                 self.members.insert(id.clone(), state.wall() + state.timing.ttl);
                 Ok(())
             }
-            Observation::Store(Event::Beat { id, ttl, .. }) => {
-                self.members.insert(id.clone(), state.wall() + *ttl);
+            Observation::Store(Event::Beat { id, incarnation, ttl, .. }) => {
+                // A failover can bring back an earlier incarnation, which expires on its own.
+                let is_earlier = self.joined.get(id).is_some_and(|latest| incarnation < latest);
+                let current = self.members.get(id).copied().filter(|_| is_earlier);
+                let ends = (state.wall() + *ttl).max(current.unwrap_or_default());
+                self.members.insert(id.clone(), ends);
                 Ok(())
             }
             Observation::Store(Event::MemoryLost { .. }) => {
@@ -150,6 +157,22 @@ mod tests {
         stage.at(18).ok(Observation::Sample);
         stage.ok(Observation::WallSet(2_000));
         stage.bad(Observation::Sample);
+    }
+
+    #[test]
+    fn a_late_heartbeat_of_an_earlier_incarnation_does_not_shorten_the_lease() {
+        let mut stage = Stage::new(TrustWithinLease::default());
+        stage.ok(joined(0, 2));
+        let hold = stage.owner(0, 1);
+        stage.ok(Observation::Begins(hold));
+        stage.at(5).ok(beat(0, 2));
+        let mut late = beat(0, 1);
+        if let Observation::Store(Event::Beat { ttl, .. }) = &mut late {
+            *ttl = Duration::from_secs(1);
+        }
+        stage.ok(late);
+        stage.at(14).ok(Observation::Sample);
+        stage.at(15).bad(Observation::Sample);
     }
 
     #[test]
