@@ -95,12 +95,6 @@ fn build(selection: &[&str]) -> Result<Vec<Artifact>, Error> {
     artifacts::build("bench", build.args(selection))
 }
 
-/// Builds the command on its own, so that it doesn't get the benchmarks' features.
-fn build_command() -> Result<(), Error> {
-    let mut build = process::cargo(["build", "--release", "--all-features"]);
-    process::run(build.arg("--package=coordinator-cli"))
-}
-
 fn command(bench: &Artifact, arguments: &[String]) -> Command {
     let mut command = Command::new(&bench.executable);
     command.arg("--bench").args(arguments);
@@ -114,7 +108,7 @@ fn run_store_bench(suite: &str, arguments: &[String]) -> Result<(), Error> {
     let missing = || Error::Unexpected("cargo did not build the store benchmark".to_owned());
     let mut command = command(&bench.ok_or_else(missing)?, arguments);
     if ![FLEET, MYSQL, KUBERNETES].contains(&suite) {
-        build_command()?;
+        process::build_cli("release")?;
         let node = process::built("release", "test-node");
         let cli = process::built("release", "coordinator");
         command.env("COORDINATOR_TEST_NODE", node.get_program());

@@ -95,6 +95,13 @@ pub(crate) fn build_release(packages: &[&str]) -> Result<(), Error> {
     succeeded(&build, status)
 }
 
+/// Builds the command with the `debug` or `release` profile. It is built on its own, so that it
+/// doesn't get the benchmarks' features.
+pub(crate) fn build_cli(profile: &str) -> Result<(), Error> {
+    let mut build = cargo(["build", "--all-features", "--package=coordinator-cli"]);
+    run(build.args((profile == "release").then_some("--release")))
+}
+
 /// Creates a command for an already built executable. `name` is relative to the profile directory.
 pub(crate) fn built(profile: &str, name: &str) -> Command {
     let file = format!("{name}{}", env::consts::EXE_SUFFIX);

@@ -358,7 +358,8 @@ mod tests {
     fn every_election_and_keyspace_that_counts_as_failing_keeps_a_report() {
         let failure = |member: u8| {
             let report = report(member, NOW + u64::from(member));
-            let (name, error) = (member % 10, format!("{}, {MEMBER_EXITED}", report.error));
+            let name = member % 10;
+            let error = format!("{}, {MEMBER_EXITED}", report.error);
             let prefix = if name < 5 { FAILING_LEADER } else { "k" };
             FailureReport { keyspace: format!("{prefix}{name}").into(), error, ..report }
         };

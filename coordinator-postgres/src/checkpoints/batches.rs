@@ -18,7 +18,8 @@ use crate::store_error::StoreError;
 
 /// The capacity of each queue. Callers wait when it is full.
 const MAX_QUEUED: usize = 10_000;
-/// Each load is a subtransaction, and every other session slows down while a transaction has more.
+/// Each load is a subtransaction. Postgres caches 64 per transaction, and any more slow down every
+/// other session's snapshots.
 const MAX_BATCH: usize = 64;
 
 const LOAD: &str = "select c.busy, c.fenced_by, c.saved from unnest($1, $2, $3, $4, $5) \

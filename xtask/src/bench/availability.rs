@@ -28,7 +28,7 @@ pub(super) fn run(arguments: &[String]) -> Result<(), Error> {
     }
     if !has_binary {
         if !is_debug {
-            super::build_command()?;
+            process::build_cli(profile)?;
         }
         let cli = process::built(profile, "coordinator");
         bench.arg("--binary").arg(cli.get_program());

@@ -28,7 +28,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     // Listing the groups first catches an invalid argument before the long build.
     let mut list = command("python3", &source("bench"));
     list.args(["-B", "run.py", "--list"]).args(&arguments);
-    let programs = [(MEMBER, profile.member()), (CLI, profile.command())];
+    let cli_profile = if has(DEBUG) { "debug" } else { "release" };
+    let cli = process::built(cli_profile, "coordinator").get_program().into();
+    let programs = [(MEMBER, profile.member()), (CLI, cli)];
     process::run_silently(list.envs(programs.clone()))?;
     if has("--list") || has("--help") || has("-h") {
         return Ok(());
@@ -36,7 +38,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     let (postgres, redis) = (Binaries::find()?, RedisProgram::find()?);
 
     profile.build_all()?;
-    profile.build_command()?;
+    process::build_cli(cli_profile)?;
     let installation = Installation::new(profile)?;
     let project = installation.copy_all("bench")?;
     installation.install_tarball(&project)?;

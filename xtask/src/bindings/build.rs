@@ -30,11 +30,6 @@ impl Profile {
         process::run(build.args(self.cargo_flag()))
     }
 
-    pub(super) fn build_command(self) -> Result<(), Error> {
-        let mut build = process::cargo(["build", "--all-features", "--package=coordinator-cli"]);
-        process::run(build.args(self.cargo_flag()))
-    }
-
     pub(super) fn build_wheel(self) -> Result<(), Error> {
         self.remove_packages("whl")?;
         let tools = Venv::for_tools()?;
@@ -68,13 +63,6 @@ impl Profile {
         tools::target_dir().join(match self {
             Self::Debug | Self::Shared => "debug/coordinator-member",
             Self::Release => "release/coordinator-member",
-        })
-    }
-
-    pub(super) fn command(self) -> PathBuf {
-        process::target_dir().join(match self {
-            Self::Debug | Self::Shared => "debug/coordinator",
-            Self::Release => "release/coordinator",
         })
     }
 

@@ -31,7 +31,7 @@ impl Slots {
     pub(super) async fn watch(&self, run: &HeldLease) -> Infallible {
         run.until_stuck().await;
         let stuck = self.stuck.fetch_add(1, Ordering::Relaxed) + 1;
-        let _counted = Counted(self);
+        let _stuck_run = StuckRun(self);
         if stuck == self.limit.get() {
             *lock(&self.set.failure) = Some(BLOCKED);
             error!(name = self.set.label, concurrency = stuck, "{BLOCKED}");
@@ -40,9 +40,10 @@ impl Slots {
     }
 }
 
-struct Counted<'a>(&'a Slots);
+/// Frees its slot when it is dropped.
+struct StuckRun<'a>(&'a Slots);
 
-impl Drop for Counted<'_> {
+impl Drop for StuckRun<'_> {
     fn drop(&mut self) {
         self.0.stuck.fetch_sub(1, Ordering::Relaxed);
         *lock(&self.0.set.failure) = None;

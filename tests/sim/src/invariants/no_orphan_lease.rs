@@ -138,11 +138,17 @@ mod tests {
 
     #[test]
     fn a_wait_counts_until_it_finishes_even_if_its_process_has_exited() {
-        let (key, owner) = (Key::from("g/lock/a"), MemberId::new("m0"));
-        let (token, ttl) = (FencingToken::new(5), Duration::from_secs(10));
+        let key = Key::from("g/lock/a");
+        let owner = MemberId::new("m0");
+        let token = FencingToken::new(5);
+        let ttl = Duration::from_secs(10);
         let renewal = || {
-            let (key, owner) = (key.clone(), owner.clone());
-            Observation::Store(Event::Renewed { key, owner, token, ttl })
+            Observation::Store(Event::Renewed {
+                key: key.clone(),
+                owner: owner.clone(),
+                token,
+                ttl,
+            })
         };
         let mut stage = Stage::new(NoOrphanLease::default());
         stage.ok(Observation::Requests(m(0), Access::Locks));
