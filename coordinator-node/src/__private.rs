@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::election::{Election, Leadership, WorkResult};
 use crate::errors::{RunError, StartError};
-pub use crate::lease::{drain_requested, shard_signals};
+pub use crate::lease::{drain_requested, is_drain_requested, shard_signals};
 pub use crate::lock::{LockKeys, LockLease, LockLeaseKind};
 use crate::node::Node;
 use crate::node::builder::NodeBuilder;

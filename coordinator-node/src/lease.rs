@@ -10,7 +10,7 @@ mod state;
 mod term_record;
 
 pub(crate) use driver::{CampaignResult, campaign};
-pub use guard::{LeaseView, drain_requested, shard_signals};
+pub use guard::{LeaseView, drain_requested, is_drain_requested, shard_signals};
 pub(crate) use guard::{impl_lease_guard, impl_lease_view};
 pub(crate) use retry::keep_campaigning;
 pub(crate) use settings::{CampaignConfig, Persistence, Role, check_settings};

@@ -4,7 +4,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
-use std::{fmt, io, mem, process};
+use std::{fmt, io, mem};
 
 use coordinator_node::{Calendar, sqlite};
 use tokio::runtime::{self, Runtime};
@@ -26,9 +26,10 @@ const STACK_SIZE: usize = 8 << 20;
 
 /// One node and the thread that runs it. Only [`Self::stop`] and dropping the bridge can block.
 ///
-/// In a forked child, an inherited bridge fails every request and never releases anything.
+/// A host that forks must use [`prepare_fork`](crate::prepare_fork). In the child, an inherited bridge
+/// then fails every request and never releases anything.
 pub struct Bridge {
-    process: u32,
+    generation: u64,
     inner: Arc<Inner>,
 }
 
@@ -65,7 +66,7 @@ impl Bridge {
             .spawn(move || shared.run(runtime))
             .map_err(failed)?;
         *lock(&inner.thread) = Some(thread);
-        Ok(Self { process: process::id(), inner })
+        Ok(Self { generation: fork::generation(), inner })
     }
 
     /// Checks an operation's types and cron expression without a node, so that the host can report
@@ -151,7 +152,7 @@ impl Bridge {
     }
 
     fn inner(&self) -> Result<&Inner, Error> {
-        if self.process == process::id() {
+        if self.generation == fork::generation() {
             return Ok(&self.inner);
         }
         let message = "this object belongs to the parent process; connect again after forking";

@@ -6,7 +6,7 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 
 use coordinator_node::Bytes;
 use serde::Serialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::error::Error;
 use crate::table::{Handle, lock};
@@ -86,7 +86,8 @@ impl Events {
 
     /// Hands the event to `waiter` if it is ready to receive, and otherwise queues it.
     pub(crate) fn deliver(&self, notice: &Notice, payloads: Vec<Bytes>, waiter: Option<Waiter>) {
-        let json = json!(notice).to_string();
+        #[expect(clippy::expect_used, reason = "only a map with other keys than strings can fail")]
+        let json = serde_json::to_string(notice).expect("a notice is valid JSON");
         let mut event = Event { json, payloads };
         if let Some(waiter) = waiter {
             match waiter.try_send(event) {

@@ -1,6 +1,7 @@
 //! Keeps process-wide state consistent across `fork`, so that the child can start its own nodes.
 
 use std::mem;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use coordinator_node::sqlite;
@@ -10,6 +11,13 @@ use crate::table::lock;
 use crate::watchdog::Watchdog;
 
 static WATCHDOGS: Mutex<Vec<Weak<Watchdog>>> = Mutex::new(Vec::new());
+
+static GENERATION: AtomicU64 = AtomicU64::new(0);
+
+/// Returns a number that changes in a forked child. Unlike the process ID, it needs no system call.
+pub(crate) fn generation() -> u64 {
+    GENERATION.load(Ordering::Relaxed)
+}
 
 pub(crate) fn register(watchdog: &Arc<Watchdog>) {
     let mut watchdogs = lock(&WATCHDOGS);
@@ -47,6 +55,7 @@ impl ForkGuard {
 
     /// Forgets the parent's bridges, whose threads don't exist in the child.
     pub fn in_child(mut self) {
+        GENERATION.fetch_add(1, Ordering::Relaxed);
         mem::forget(mem::take(&mut *self.watchdogs));
         mem::forget(mem::take(&mut *self.log_sinks));
     }

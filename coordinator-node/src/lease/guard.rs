@@ -171,3 +171,8 @@ pub fn shard_signals(view: &LeaseView) -> Option<u64> {
 pub async fn drain_requested(view: &LeaseView) {
     view.0.drain_requested().await;
 }
+
+/// Returns whether [`drain_requested`] would complete immediately.
+pub fn is_drain_requested(view: &LeaseView) -> bool {
+    view.0.is_draining()
+}

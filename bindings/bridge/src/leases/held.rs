@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use coordinator_node::__private::is_drain_requested;
 use coordinator_node::core::Key;
 use coordinator_node::postgres::{BatchConfig, EventTable};
 use coordinator_node::{
@@ -251,8 +252,10 @@ impl HeldLease {
     }
 
     pub(crate) fn is_draining(&self) -> bool {
-        self.service_stopping().now_or_never().is_some()
-            || self.view.draining().now_or_never().is_some()
+        // The futures record that the work has seen the signal, but are too slow to poll for every
+        // message.
+        (self.terms.stopping.is_cancelled() && self.service_stopping().now_or_never().is_some())
+            || (is_drain_requested(&self.view) && self.view.draining().now_or_never().is_some())
     }
 
     /// Records that the callback has returned. Returns whether the lease is a term that outlives it.
