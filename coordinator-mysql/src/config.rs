@@ -29,6 +29,8 @@ pub struct MySqlConfig {
     pub(crate) options: MySqlConnectOptions,
     pub(crate) prefix: String,
     pub(crate) max_ttl: Option<Duration>,
+    /// Set by [`allow_shared_database`](crate::__private::allow_shared_database).
+    pub(crate) allows_shared_database: bool,
     /// Set by [`inspect_only`](crate::__private::inspect_only).
     pub(crate) is_inspector: bool,
     /// Set by [`read_only`](crate::__private::read_only).
@@ -53,6 +55,7 @@ impl MySqlConfig {
             options,
             prefix: "coordinator".to_owned(),
             max_ttl: None,
+            allows_shared_database: false,
             is_inspector: false,
             is_read_only: false,
             accepts_replica: false,

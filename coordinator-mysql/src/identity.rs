@@ -389,6 +389,9 @@ impl Identity {
         }
 
         let Some(inspection) = inspection else {
+            if is_starting && !config.allows_shared_database {
+                schema::check_migration_tools(&self.pool).await?;
+            }
             // A running process without the `CREATE` privilege waits for the tables to return.
             return schema::create(&self.pool)
                 .await

@@ -87,6 +87,12 @@ pub mod __private {
     pub use crate::replication::ReplicationRisk;
     pub use crate::server::Unsupported;
 
+    /// Allows a first install into a database whose migration tool could drop the tables.
+    pub fn allow_shared_database(mut config: crate::MySqlConfig) -> crate::MySqlConfig {
+        config.allows_shared_database = true;
+        config
+    }
+
     /// Marks a process that does no work, so its `max_ttl` never extends a quarantine.
     pub fn inspect_only(mut config: crate::MySqlConfig) -> crate::MySqlConfig {
         config.is_inspector = true;

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use coordinator_backend_kit::StoreError;
+
 use crate::error::StoreResult;
 use crate::pool::Pool;
 use crate::statement::Statement;
@@ -60,6 +62,23 @@ pub(crate) fn table_names(prefix: &str) -> Vec<String> {
         .filter_map(|definition| definition.split_once(' '))
         .map(|(name, _)| format!("{prefix}_{name}"))
         .collect()
+}
+
+/// Fails if the database belongs to a migration tool that drops the tables it doesn't know.
+pub(crate) async fn check_migration_tools(pool: &Arc<Pool>) -> StoreResult<()> {
+    let select = Statement::new(
+        "SELECT table_name FROM information_schema.tables WHERE table_schema = DATABASE() \
+         AND table_name IN ('alembic_version', '_prisma_migrations', '__drizzle_migrations')",
+    );
+    let Some(found) = pool.read(select).await?.pop() else {
+        return Ok(());
+    };
+    Err(StoreError::rejected(format!(
+        "the database has the table `{}`, whose migration tool could drop Coordinator's tables; \
+         use a separate database, or exclude `{}_*` in that tool and run `coordinator migrate`",
+        found.text(0)?,
+        pool.config().prefix,
+    )))
 }
 
 /// Creates the missing tables. DDL isn't transactional, so each statement is idempotent.

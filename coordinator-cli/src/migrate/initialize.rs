@@ -9,7 +9,7 @@ use coordinator_core::Backend;
 #[cfg(feature = "kubernetes")]
 use coordinator_node::kubernetes::{KubernetesBackend, KubernetesConfig};
 #[cfg(feature = "mysql")]
-use coordinator_node::mysql::{MySqlBackend, MySqlConfig};
+use coordinator_node::mysql::{__private::allow_shared_database, MySqlBackend, MySqlConfig};
 use tracing::info;
 
 use crate::grant_probe::quarantine_left;
@@ -23,7 +23,8 @@ pub(super) async fn kubernetes(url: &str) -> Result<String> {
 
 #[cfg(feature = "mysql")]
 pub(super) async fn mysql(url: &str) -> Result<String> {
-    let store = MySqlBackend::connect(MySqlConfig::from_url(url)?.migrate(true)).await?;
+    let config = allow_shared_database(MySqlConfig::from_url(url)?.migrate(true));
+    let store = MySqlBackend::connect(config).await?;
     store.check_writes().await?;
     wait_for_grants(store.clone().into()).await?;
     Ok(format!("the database is ready, at schema version {}", store.schema_version()))

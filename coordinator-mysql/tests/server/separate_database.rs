@@ -1,7 +1,8 @@
 //! The recommended layout: the store has its own database, on the application's server.
 
 use coordinator_core::{LeaseGuard as _, ShardGuard as _};
-use coordinator_mysql::{Fence as _, FenceError, SaveIn as _};
+use coordinator_mysql::__private::allow_shared_database;
+use coordinator_mysql::{Fence as _, FenceError, MySqlBackend, SaveIn as _};
 use sqlx::{Executor as _, MySqlPool};
 
 use crate::fence::Guard;
@@ -54,4 +55,27 @@ async fn transactions_in_another_database_are_fenced() {
     assert_eq!(successor.load_in(&mut tx).await.unwrap(), Some(4711_u64));
     tx.commit().await.unwrap();
     assert!(matches!(write(&shard).await, Err(FenceError::Refused { .. })));
+}
+
+#[tokio::test]
+async fn a_first_install_is_refused_where_a_migration_tool_would_drop_it() {
+    for history in ["alembic_version", "_prisma_migrations", "__drizzle_migrations"] {
+        let Some(sandbox) = Sandbox::shared() else {
+            return;
+        };
+        sandbox
+            .run(&format!("CREATE DATABASE $_shop; CREATE TABLE $_shop.{history} (n INT)"))
+            .await;
+        let url = sandbox.server.url().replace("/app", &format!("/{}_shop", sandbox.prefix));
+        let config = sandbox.config_at(&url);
+        let error = MySqlBackend::connect(config.clone()).await.unwrap_err();
+        assert!(!error.is_transient() && error.to_string().contains(history), "{error}");
+        let tables = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '$_shop'";
+        assert_eq!(sandbox.number(tables).await, 1);
+
+        // Neither another database nor an existing install is affected.
+        sandbox.backend().await;
+        connect(allow_shared_database(config.clone())).await;
+        connect(config).await;
+    }
 }

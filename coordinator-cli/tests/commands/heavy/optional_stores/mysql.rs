@@ -222,6 +222,18 @@ fn doctor_reports_processes_on_different_servers() {
 }
 
 #[test]
+fn only_migrate_installs_beside_a_migration_tool() {
+    let Some(private) = Private::start(&[]) else {
+        return;
+    };
+    private.run("CREATE TABLE alembic_version (n INT)");
+    let store = private.store();
+    store.expect("exec --lock a -- true", 69, "use a separate database");
+    store.expect("migrate", 0, "ready");
+    store.expect("exec --lock a -- echo done", 0, "done");
+}
+
+#[test]
 fn doctor_names_the_sessions_that_lock_the_tables() {
     let Some(private) = Private::start(&[
         "--performance-schema=ON",
