@@ -389,7 +389,7 @@ impl Identity {
         }
 
         let Some(inspection) = inspection else {
-            if is_starting && !config.allows_shared_database {
+            if is_starting {
                 schema::check_migration_tools(&self.pool).await?;
             }
             // A running process without the `CREATE` privilege waits for the tables to return.

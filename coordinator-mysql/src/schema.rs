@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use coordinator_backend_kit::StoreError;
+use tracing::warn;
 
 use crate::error::StoreResult;
 use crate::pool::Pool;
@@ -65,6 +66,7 @@ pub(crate) fn table_names(prefix: &str) -> Vec<String> {
 }
 
 /// Fails if the database belongs to a migration tool that drops the tables it doesn't know.
+/// `coordinator migrate` only gets a warning.
 pub(crate) async fn check_migration_tools(pool: &Arc<Pool>) -> StoreResult<()> {
     let select = Statement::new(
         "SELECT table_name FROM information_schema.tables WHERE table_schema = DATABASE() \
@@ -73,12 +75,17 @@ pub(crate) async fn check_migration_tools(pool: &Arc<Pool>) -> StoreResult<()> {
     let Some(found) = pool.read(select).await?.pop() else {
         return Ok(());
     };
-    Err(StoreError::rejected(format!(
+    let risk = format!(
         "the database has the table `{}`, whose migration tool could drop Coordinator's tables; \
-         use a separate database, or exclude `{}_*` in that tool and run `coordinator migrate`",
+         use a separate database, or exclude `{}_*` in that tool",
         found.text(0)?,
         pool.config().prefix,
-    )))
+    );
+    if !pool.config().allows_shared_database {
+        return Err(StoreError::rejected(format!("{risk} and run `coordinator migrate`")));
+    }
+    warn!("{risk}");
+    Ok(())
 }
 
 /// Creates the missing tables. DDL isn't transactional, so each statement is idempotent.

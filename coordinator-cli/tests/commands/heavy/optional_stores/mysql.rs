@@ -229,7 +229,7 @@ fn only_migrate_installs_beside_a_migration_tool() {
     private.run("CREATE TABLE alembic_version (n INT)");
     let store = private.store();
     store.expect("exec --lock a -- true", 69, "use a separate database");
-    store.expect("migrate", 0, "ready");
+    store.expect("migrate", 0, "exclude `coordinator_*`");
     store.expect("exec --lock a -- echo done", 0, "done");
 }
 
