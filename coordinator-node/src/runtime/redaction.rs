@@ -22,19 +22,24 @@ const PASSWORD_FLAGS: [(&str, &str); 7] = [
 ];
 /// How some JSON encoders write `://`.
 const ESCAPED_SLASHES: &str = r":\/\/";
+/// A webhook's URL has its secret in a path segment, which has 24 characters for Slack.
+const MIN_PATH_TOKEN: usize = 20;
 const QUOTES: [char; 3] = ['\'', '"', '\\'];
 
-/// Hides the secrets in any URLs, settings and command lines that `text` quotes, and the values in
-/// URLs' queries. Call this before truncating, because a partial URL may not be recognized.
+/// Hides the secrets in any URLs, settings and command lines that `text` quotes, including URLs'
+/// paths and queries. Call this before truncating, because a partial URL may not be recognized.
 pub fn redacted(text: &str) -> String {
-    without_secret_settings(&without_spaced_passwords(&text.replace(ESCAPED_SLASHES, "://")))
-        .split_inclusive(char::is_whitespace)
-        .map(|piece| {
-            let word = piece.trim_end();
-            // The login goes first, because a password can contain `?` and `=`.
-            without_query_values(&without_login(word)) + &piece[word.len()..]
-        })
-        .collect()
+    let text = text.replace(ESCAPED_SLASHES, "://");
+    let text = without_secret_settings(&without_spaced_passwords(&text));
+    let mut shown = String::new();
+    for piece in text.split_inclusive(char::is_whitespace) {
+        let word = piece.trim_end();
+        // The login goes first, because a password can contain `?` and `=`.
+        let cleaned = without_query_values(&without_login(word));
+        let (start, path) = cleaned.split_at(http_path(&shown, &cleaned).unwrap_or(cleaned.len()));
+        shown.extend([start, &without_long_segments(path), &piece[word.len()..]]);
+    }
+    shown
 }
 
 /// Returns the form in which an error is stored.
@@ -43,7 +48,7 @@ pub(crate) fn for_store(error: &str) -> String {
 }
 
 /// Redacts an error that was read from the store. Versions before 0.2.0 stored some errors as they
-/// were, and may have truncated one before the `@` that identifies a password.
+/// were, and may have truncated a token, or a password before the `@` that identifies it.
 pub(crate) fn from_store(error: &str) -> String {
     let is_cut = error.chars().count() == MAX_ERROR_CHARS;
     let error = &error.replace(ESCAPED_SLASHES, "://");
@@ -54,7 +59,10 @@ pub(crate) fn from_store(error: &str) -> String {
         .map(|(_, rest)| rest)
         .filter(|rest| !rest.contains('/') || (rest.contains(':') && !rest.contains('@')))
         .or(last_url.filter(|rest| !rest.contains('@') && user_of(rest).is_some()));
-    match cut_login.filter(|_| is_cut) {
+    let cut_path = http_path(&error[..error.len() - last_word.len()], last_word)
+        .and_then(|_| last_word.rsplit('/').next())
+        .filter(|rest| !rest.contains(['?', '#']));
+    match cut_login.or(cut_path).filter(|_| is_cut) {
         Some(rest) => redacted(&error[..error.len() - rest.len()]) + "…",
         None => redacted(error),
     }
@@ -197,6 +205,26 @@ fn without_login(word: &str) -> String {
     prefix.to_owned() + &without_passwords(url)
 }
 
+/// Returns where the path of an HTTP URL starts in `word`. Python's `requests` quotes only the path.
+fn http_path(before: &str, word: &str) -> Option<usize> {
+    match ["https://", "http://"].iter().find_map(|scheme| word.split_once(scheme)) {
+        Some((_, rest)) => rest.find('/').map(|index| word.len() - rest.len() + index),
+        None => before.ends_with("with url: ").then_some(0),
+    }
+}
+
+fn without_long_segments(path: &str) -> String {
+    let (path, query) = path.split_at(path.find(['?', '#']).unwrap_or(path.len()));
+    let segments = path.split_inclusive(|letter| "/'\"`)]}>,".contains(letter)).map(|segment| {
+        let token = segment.trim_end_matches(|letter| "/'\"`)]}>,.:;".contains(letter));
+        if token.len() < MIN_PATH_TOKEN {
+            return segment.to_owned();
+        }
+        format!("{HIDDEN}{}", &segment[token.len()..])
+    });
+    segments.collect::<String>() + query
+}
+
 /// This doesn't require a scheme, because HTTP clients often quote only the path and the query.
 fn without_query_values(word: &str) -> String {
     let starts_query = |&(index, _): &(usize, &str)| {
@@ -223,7 +251,7 @@ fn without_query_values(word: &str) -> String {
 mod tests {
     use super::*;
 
-    const SECRETS: [(&str, &str); 40] = [
+    const SECRETS: [(&str, &str); 43] = [
         ("['psql', 'postgres://app:ZZZ@db']' failed", "['psql', 'postgres://app:***@db']' failed"),
         ("--dbname=postgres://app:ZZZ@db/x", "--dbname=postgres://app:***@db/x"),
         ("postgres://app:Z?Z=Z@db down", "postgres://app:***@db down"),
@@ -237,6 +265,12 @@ mod tests {
         ("url (https://h?sig=ZZ==): 500", "url (https://h?sig=***): 500"),
         ("with url: /v1?key=ZZZ (Caused by", "with url: /v1?key=*** (Caused by"),
         ("'https://u:ZZZ@h/?key=ZZZ',", "'https://u:***@h/?key=***',"),
+        (
+            "for url: https://h/services/T1/ZZZZZZZZZZZZZZZZZZZZ.",
+            "for url: https://h/services/T1/***.",
+        ),
+        ("('http://h/bot1:ZZZZZZZZZZZZZZZZ/send?to=Z')", "('http://h/***/send?to=***')"),
+        ("with url: /hooks/ZZZZZZZZZZ-ZZZZZZZZZZ (Caused by", "with url: /hooks/*** (Caused by"),
         ("https://h/cb#access_token=ZZZ", "https://h/cb#access_token=***"),
         ("https://h/?next=redis://:ZZZ@r", "https://h/?next=***"),
         ("https://ZZZ@h/x?to=a@b&key=ZZZ", "https://***@b&key=***"),
@@ -286,6 +320,7 @@ mod tests {
             "expected a=1, but got a = 2; is it set? mail ops@example.com",
             "add `?spill=always` to the URL",
             "password=",
+            "cannot open /srv/order_processing_service.toml for https://order-processing-service/v1",
             "cannot read the password: not found; token=17 is stale",
             "psql -p 5432 --no-password -U app",
             "curl --user-agent x -o menu y",
