@@ -101,7 +101,8 @@ async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         _ => {
             "coordinator::=info,coordinator_postgres::schema=warn,\
              coordinator_postgres::read_only=warn,coordinator_redis::read_only=warn,\
-             coordinator_mysql::read_only=warn,coordinator_backend_kit::security=warn,\
+             coordinator_mysql::read_only=warn,coordinator_mysql::schema=warn,\
+             coordinator_backend_kit::security=warn,\
              coordinator_node::placement::repeats=warn,coordinator_node::placement::store=warn"
         }
     });
