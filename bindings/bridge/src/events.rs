@@ -86,7 +86,7 @@ impl Events {
 
     /// Hands the event to `waiter` if it is ready to receive, and otherwise queues it.
     pub(crate) fn deliver(&self, notice: &Notice, payloads: Vec<Bytes>, waiter: Option<Waiter>) {
-        #[expect(clippy::expect_used, reason = "only a map with other keys than strings can fail")]
+        #[expect(clippy::expect_used, reason = "only a map with non-string keys can fail")]
         let json = serde_json::to_string(notice).expect("a notice is valid JSON");
         let mut event = Event { json, payloads };
         if let Some(waiter) = waiter {

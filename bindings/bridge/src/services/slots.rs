@@ -40,7 +40,7 @@ impl Slots {
     }
 }
 
-/// Frees its slot when it is dropped.
+/// Counts as stuck until it is dropped.
 struct StuckRun<'a>(&'a Slots);
 
 impl Drop for StuckRun<'_> {
