@@ -22,7 +22,7 @@ use crate::runtime::backend_call::{CALL_TIMEOUT, call_within};
 use crate::runtime::context::Context;
 use crate::runtime::logins::Request;
 use crate::runtime::portable::{sleep, timeout};
-use crate::runtime::recovery::Recovery;
+use crate::runtime::recovery::{Disconnected, OUTAGE_GRACE, Recovery};
 use crate::runtime::tasks::catch_panic;
 use crate::runtime::watch;
 use crate::telemetry;
@@ -108,6 +108,27 @@ impl TopicFeed {
         }
     }
 
+    /// Reports each lasting outage in the node's health, because subscribers get no event until it
+    /// ends (U4).
+    async fn report_outages(&self, context: &Context) {
+        let is_live = |status: &Status| matches!(status, Status::Live);
+        self.until(is_live).await;
+        loop {
+            self.until(|status| !is_live(status)).await;
+            if timeout(OUTAGE_GRACE, self.until(is_live)).await.is_err() {
+                let outage = context.recoveries.running(format!("subscription/{}", self.topic));
+                outage.blocked(&Disconnected);
+                self.until(is_live).await;
+                outage.succeeded();
+            }
+        }
+    }
+
+    async fn until(&self, condition: impl Fn(&Status) -> bool) {
+        // `self` owns the sender, so the channel can't be closed.
+        drop(self.status.subscribe().wait_for(condition).await);
+    }
+
     /// Returns `true` if all of the topic's subscribers share this feed. A dedicated feed applies
     /// backpressure instead of dropping messages (U8).
     pub(super) fn is_shared(&self) -> bool {
@@ -174,6 +195,9 @@ pub(super) struct Reader {
     random: StdRng,
     /// Where to report a message without a cursor, if this feed's messages should all have one.
     best_effort: Option<Arc<BestEffortPublishers>>,
+    /// False for our own topics, and for a dedicated feed, which can't see a reconnect while its
+    /// subscriber is behind.
+    affects_readiness: bool,
 }
 
 impl Reader {
@@ -199,6 +223,7 @@ impl Reader {
             recovery: context.recoveries.starting(format!("subscription/{}", shared.topic)),
             random: context.fork_random(),
             best_effort: (durable && is_user_topic).then(|| best_effort.clone()),
+            affects_readiness: shared.is_shared() && (is_user_topic || shared.topic.is_channel()),
             context,
             bus,
             shared,
@@ -207,9 +232,16 @@ impl Reader {
 
     /// Runs until the last subscriber leaves, the subscription is rejected, or the node stops.
     pub(super) async fn run(mut self) {
-        let stopping = self.context.stopping.clone();
-        let ended = self.shared.ended.clone();
-        ended.run_until_cancelled(stopping.run_until_cancelled(self.read())).await;
+        let context = self.context.clone();
+        let feed = self.shared.clone();
+        let affects_readiness = self.affects_readiness;
+        tokio::select! {
+            biased;
+            () = feed.ended.cancelled() => {}
+            () = context.stopping.cancelled() => {}
+            () = self.read() => {}
+            () = feed.report_outages(&context), if affects_readiness => {}
+        }
     }
 
     async fn read(&mut self) {

@@ -48,8 +48,8 @@ pub struct Health {
     pub quarantine: Option<Duration>,
     /// Work that failed or panicked, even if its task was never joined. Holds up to 100 entries,
     /// oldest first. Election, schedule and sharding failures are removed two minutes after the
-    /// work restarts. Lock failures are removed two minutes after they occur. Failures don't affect
-    /// readiness.
+    /// work restarts. Lock failures are removed two minutes after they occur. These failures don't
+    /// affect readiness.
     ///
     /// The list ends with long-running work that is retrying a store error, such as a missing
     /// privilege or an outage of more than 3 s. These entries are removed as soon as a retry
@@ -64,6 +64,8 @@ pub struct Health {
     /// Whether the tokio runtime that started the node has shut down. The node can't recover from
     /// this.
     pub runtime_ended: bool,
+    /// The subscription is listed in `failures`.
+    has_disconnected_subscription: bool,
 }
 
 /// A node's membership status, according to its own clock.
@@ -120,12 +122,14 @@ impl Health {
             failures,
             login_refused: context.logins.refused(),
             runtime_ended: context.runtime_ended.is_cancelled(),
+            has_disconnected_subscription: context.recoveries.has_disconnect(),
         }
     }
 
     /// Returns `true` if the node is running, isn't draining, can log in to the store, and has all
     /// its required guarantees. If the backend has a membership store, the node must also be a
-    /// current member.
+    /// current member. It isn't ready either while a subscription to new messages has been
+    /// disconnected for more than 3 s.
     pub fn is_ready(&self) -> bool {
         let is_member = match self.membership {
             MembershipHealth::Alone
@@ -134,7 +138,8 @@ impl Health {
             MembershipHealth::Joining { .. } | MembershipHealth::Left => false,
         };
         let is_running = !self.draining && !self.runtime_ended;
-        is_member && is_running && self.login_refused.is_none() && self.missing.is_none()
+        let is_connected = self.login_refused.is_none() && !self.has_disconnected_subscription;
+        is_member && is_running && is_connected && self.missing.is_none()
     }
 }
 
@@ -154,6 +159,7 @@ impl serde::Serialize for Health {
             failures,
             login_refused,
             runtime_ended,
+            has_disconnected_subscription: _,
         } = self;
         let quarantine = quarantine.as_ref().map(Duration::as_secs_f64);
         let login_refused = login_refused.as_ref().map(ToString::to_string);

@@ -18,7 +18,7 @@ use tracing::{debug, info, warn};
 use crate::runtime::failures::FailedWork;
 
 /// How long an outage must last to be reported, so that a routine restart doesn't raise an alert.
-const OUTAGE_GRACE: Duration = Duration::from_secs(3);
+pub(crate) const OUTAGE_GRACE: Duration = Duration::from_secs(3);
 /// With this much work failing, only new causes are logged. A node can run thousands of schedules.
 const MAX_LOGGED: usize = 16;
 /// The shortest time between two warnings that a lock is waiting because of a store error.
@@ -44,6 +44,11 @@ impl VoteFailed {
     }
 }
 
+/// Makes the node unready, because the subscriber only learns of its gap when it reconnects.
+#[derive(Debug, thiserror::Error)]
+#[error("the subscription has lost its connection")]
+pub(crate) struct Disconnected;
+
 /// The errors that a node's work is retrying.
 pub(crate) struct Recoveries {
     clock: Arc<dyn Clock>,
@@ -61,6 +66,7 @@ struct State {
 struct Reported {
     failure: FailedWork,
     cause: String,
+    is_disconnect: bool,
 }
 
 impl Recoveries {
@@ -114,6 +120,11 @@ impl Recoveries {
             .take(limit)
             .cloned()
             .collect()
+    }
+
+    /// Returns whether any subscription has reported [`Disconnected`].
+    pub(crate) fn has_disconnect(&self) -> bool {
+        self.state.lock().reported.values().any(|reported| reported.is_disconnect)
     }
 
     /// Returns whether a lock that is waiting because of a store error may log that now. A single
@@ -218,8 +229,8 @@ impl Recovery {
         self.report(error);
     }
 
-    /// Records a request that an open transaction has blocked. Unlike an outage, this is reported
-    /// immediately.
+    /// Reports a problem that has already lasted for a while, such as an open transaction that blocks
+    /// a request.
     pub(crate) fn blocked(&self, error: &(dyn Error + 'static)) {
         let now = self.recoveries.clock.now();
         self.progress.lock().failing_since.get_or_insert(now);
@@ -230,9 +241,10 @@ impl Recovery {
         let name = &self.name;
         let cause = cause_of(error);
         let is_vote = error.source().is_some_and(<dyn Error>::is::<VoteFailed>);
+        let is_disconnect = error.is::<Disconnected>();
         let error = excerpt(&with_causes(error)).into_owned();
         let failure = FailedWork { name: name.clone(), error: error.clone() };
-        let is_news = self.recoveries.report(self.id, Reported { failure, cause });
+        let is_news = self.recoveries.report(self.id, Reported { failure, cause, is_disconnect });
         if !is_news {
             debug!(%name, %error, "request failed again");
         } else if is_vote {

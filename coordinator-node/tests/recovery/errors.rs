@@ -180,6 +180,32 @@ async fn observers_routers_and_subscriptions_recover() {
     assert!(matches!(news.next().await, Some(Incoming::Message(_))));
 }
 
+/// U4.
+#[tokio::test(start_paused = true)]
+async fn a_node_is_unready_while_only_its_subscription_is_down() {
+    const NEWS: Topic<String> = Topic::new("news");
+    let store = FaultyStore::new();
+    let subscriber = store.node("a").await;
+    let other = store.node("b").await;
+    let disconnect = async || {
+        store.reject_only(&["subscribe to"], DENIED);
+        store.store.restart();
+        pass(15.0).await;
+    };
+    let mut news = subscriber.bus().subscribe(&NEWS).await.unwrap();
+    disconnect().await;
+    assert!(other.health().is_ready() && !subscriber.health().is_ready());
+
+    store.repair();
+    assert!(matches!(news.next().await, Some(Incoming::Gap(_))));
+    until(|| subscriber.health().is_ready()).await;
+
+    disconnect().await;
+    assert!(!subscriber.health().is_ready());
+    drop(news);
+    until(|| subscriber.health().is_ready()).await;
+}
+
 /// T9.
 #[tokio::test(start_paused = true)]
 async fn history_is_written_once_the_store_accepts_it() {
