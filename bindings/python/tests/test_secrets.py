@@ -17,14 +17,14 @@ def test_a_failed_jobs_secrets_are_not_stored(url, blocking):
     @blocking.schedule("@every 1s", name="backup")
     def backup(run):
         urls = ["postgres://app:hunter2@db", "https://api/v1?api_key=hunter2"]
-        subprocess.run(["false", *urls], check=True)
+        subprocess.run(["false", "hunter2", *urls], check=True)
 
     def history():
         return run_in_shell("coordinator schedule history backup --group test --json", url).stdout
 
     block_until(lambda: "CalledProcessError" in history())
     assert "'postgres://app:***@db', 'https://api/v1?api_key=***']" in history()
-    assert "hunter2" not in str(blocking.health())
+    assert "hunter2" not in history() + str(blocking.health())
 
 
 @pytest.mark.skipif(sys.version_info < (3, 11), reason="exceptions have no notes")

@@ -24,6 +24,11 @@ const PASSWORD_FLAGS: [(&str, &str); 7] = [
 const ESCAPED_SLASHES: &str = r":\/\/";
 /// A webhook's URL has its secret in a path segment, which has 24 characters for Slack.
 const MIN_PATH_TOKEN: usize = 20;
+/// How Python's and Node's errors start and end their quotation of a failed subprocess.
+const QUOTED_COMMANDS: [(&str, &[&str]); 2] = [
+    ("Command '", &["' returned non-zero", "' timed out after", "' died with"]),
+    ("Error: Command failed: ", &["\n"]),
+];
 const QUOTES: [char; 3] = ['\'', '"', '\\'];
 
 /// Hides the secrets in any URLs, settings and command lines that `text` quotes, including URLs'
@@ -31,6 +36,11 @@ const QUOTES: [char; 3] = ['\'', '"', '\\'];
 pub fn redacted(text: &str) -> String {
     let text = text.replace(ESCAPED_SLASHES, "://");
     let text = without_secret_settings(&without_spaced_passwords(&text));
+    let text = QUOTED_COMMANDS.iter().fold(text, |text, (start, ends)| {
+        let mut pieces = text.split(start);
+        let before = pieces.next().unwrap_or_default().to_owned();
+        pieces.fold(before, |shown, piece| shown + start + &without_arguments(piece, ends))
+    });
     let mut shown = String::new();
     for piece in text.split_inclusive(char::is_whitespace) {
         let word = piece.trim_end();
@@ -66,6 +76,21 @@ pub(crate) fn from_store(error: &str) -> String {
         Some(rest) => redacted(&error[..error.len() - rest.len()]) + "…",
         None => redacted(error),
     }
+}
+
+/// Hides the arguments of the command that `text` starts with, because any of them could be a secret.
+/// URLs stay, since their secrets can be recognized.
+fn without_arguments(text: &str, ends: &[&str]) -> String {
+    // Without an end, either the error was truncated, or it only names a command.
+    let name = text.split(' ').next().and_then(|word| word.strip_suffix('\''));
+    let end = ends.iter().filter_map(|end| text.find(end)).min();
+    let end = end.or(name.map(str::len)).unwrap_or(text.len());
+    let (command, rest) = text.split_at(end);
+    let words = command.split(' ').enumerate();
+    let mut words: Vec<_> =
+        words.map(|(n, word)| if n == 0 || word.contains("://") { word } else { HIDDEN }).collect();
+    words.dedup();
+    words.join(" ") + rest
 }
 
 /// Hides a URL's password if it contains spaces, and so isn't part of one word.
@@ -251,7 +276,7 @@ fn without_query_values(word: &str) -> String {
 mod tests {
     use super::*;
 
-    const SECRETS: [(&str, &str); 43] = [
+    const SECRETS: [(&str, &str); 47] = [
         ("['psql', 'postgres://app:ZZZ@db']' failed", "['psql', 'postgres://app:***@db']' failed"),
         ("--dbname=postgres://app:ZZZ@db/x", "--dbname=postgres://app:***@db/x"),
         ("postgres://app:Z?Z=Z@db down", "postgres://app:***@db down"),
@@ -278,6 +303,19 @@ mod tests {
         ("password = 'Z Z\\' Z' user=app", "password = *** user=app"),
         (r"'password=\'Z Z\'' failed", "'password=*** failed"),
         ("password='Z Z\nnext", "password=***\nnext"),
+        (
+            "Command '['sync', 'ZZZ', '-k', 'ZZZ']' returned non-zero exit status 1.",
+            "Command '['sync', ***' returned non-zero exit status 1.",
+        ),
+        ("Command 'sync ZZZ' timed out after 5 s", "Command 'sync ***' timed out after 5 s"),
+        (
+            "Error: Command failed: sync ZZZ\nno such user",
+            "Error: Command failed: sync ***\nno such user",
+        ),
+        (
+            "Error: Command failed: sync ZZZ redis://:Z@h Z",
+            "Error: Command failed: sync *** redis://:***@h ***",
+        ),
         ("PGPASSWORD=ZZZ psql", "PGPASSWORD=*** psql"),
         ("['x', '--password', 'Z Z', 'db']", "['x', '--password', *** 'db']"),
         ("x --api-key ZZZ --auth-token ZZZ y", "x --api-key *** --auth-token *** y"),
@@ -320,6 +358,7 @@ mod tests {
             "expected a=1, but got a = 2; is it set? mail ops@example.com",
             "add `?spill=always` to the URL",
             "password=",
+            "Command 'sync' not found in the registry",
             "cannot open /srv/order_processing_service.toml for https://order-processing-service/v1",
             "cannot read the password: not found; token=17 is stale",
             "psql -p 5432 --no-password -U app",
