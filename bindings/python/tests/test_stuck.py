@@ -147,13 +147,14 @@ def test_a_hung_shard_does_not_evict_its_member(member, hang, stall_limit):
     block_until(lambda: owners(3) == [old, new])
 
 
-async def test_a_canceled_task_keeps_its_lease_until_its_thread_returns(node, hang):
+@pytest.mark.parametrize("is_plain", [False, True])
+async def test_a_canceled_task_keeps_its_lease_until_its_thread_returns(node, hang, is_plain):
     runs = []
 
     @node.schedule("@every 1s", name="job", timeout=0.1)
     async def job(run):
         runs.append(run)
-        await run.to_thread(hang.wait)
+        await (asyncio if is_plain else run).to_thread(hang.wait)
 
     await until(lambda: node.health().stuck)
     assert len(runs) == 1
@@ -161,7 +162,8 @@ async def test_a_canceled_task_keeps_its_lease_until_its_thread_returns(node, ha
     await until(lambda: len(runs) > 1)
 
 
-async def test_a_lock_is_released_only_after_its_thread_returns(node, hang):
+@pytest.mark.parametrize("is_plain", [False, True])
+async def test_a_lock_is_released_only_after_its_thread_returns(node, hang, is_plain):
     started = threading.Event()
 
     @node.lock("other")
@@ -171,7 +173,7 @@ async def test_a_lock_is_released_only_after_its_thread_returns(node, hang):
     async def hold():
         async with node.lock("a") as held:
             assert await held.to_thread(int, "7") == await nothing()
-            await held.to_thread(lambda: started.set() or hang.wait())
+            await (asyncio if is_plain else held).to_thread(lambda: started.set() or hang.wait())
 
     task = asyncio.create_task(hold())
     await until(started.is_set)
