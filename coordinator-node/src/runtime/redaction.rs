@@ -24,23 +24,16 @@ const PASSWORD_FLAGS: [(&str, &str); 7] = [
 const ESCAPED_SLASHES: &str = r":\/\/";
 /// A webhook's URL has its secret in a path segment, which has 24 characters for Slack.
 const MIN_PATH_TOKEN: usize = 20;
-/// How Python's and Node's errors start and end their quotation of a failed subprocess.
-const QUOTED_COMMANDS: [(&str, &[&str]); 2] = [
-    ("Command '", &["' returned non-zero", "' timed out after", "' died with"]),
-    ("Error: Command failed: ", &["\n"]),
-];
+/// What follows the command in Python's errors for a failed subprocess.
+const PYTHON_COMMAND_ENDS: [&str; 3] = ["' returned non-zero", "' timed out after", "' died with"];
 const QUOTES: [char; 3] = ['\'', '"', '\\'];
 
 /// Hides the secrets in any URLs, settings and command lines that `text` quotes, including URLs'
 /// paths and queries. Call this before truncating, because a partial URL may not be recognized.
 pub fn redacted(text: &str) -> String {
     let text = text.replace(ESCAPED_SLASHES, "://");
-    let text = without_secret_settings(&without_spaced_passwords(&text));
-    let text = QUOTED_COMMANDS.iter().fold(text, |text, (start, ends)| {
-        let mut pieces = text.split(start);
-        let before = pieces.next().unwrap_or_default().to_owned();
-        pieces.fold(before, |shown, piece| shown + start + &without_arguments(piece, ends))
-    });
+    let text = without_commands(&without_spaced_passwords(&text));
+    let text = without_secret_settings(&text);
     let mut shown = String::new();
     for piece in text.split_inclusive(char::is_whitespace) {
         let word = piece.trim_end();
@@ -78,19 +71,43 @@ pub(crate) fn from_store(error: &str) -> String {
     }
 }
 
-/// Hides the arguments of the command that `text` starts with, because any of them could be a secret.
-/// URLs stay, since their secrets can be recognized.
-fn without_arguments(text: &str, ends: &[&str]) -> String {
-    // Without an end, either the error was truncated, or it only names a command.
-    let name = text.split(' ').next().and_then(|word| word.strip_suffix('\''));
-    let end = ends.iter().filter_map(|end| text.find(end)).min();
-    let end = end.or(name.map(str::len)).unwrap_or(text.len());
-    let (command, rest) = text.split_at(end);
-    let words = command.split(' ').enumerate();
+/// Hides the arguments that Python and Node quote for a failed subprocess. Any could be a secret.
+fn without_commands(text: &str) -> String {
+    let (mut shown, mut rest) = (String::new(), text);
+    while let Some((before, after)) = rest.split_once("Command ") {
+        shown.push_str(before);
+        let (opening, length) = if let Some(command) = after.strip_prefix('\'') {
+            let end = PYTHON_COMMAND_ENDS.iter().filter_map(|end| command.find(end)).min();
+            // A version before 0.2.0 may have truncated the error.
+            let is_pythons =
+                ["CalledProcessError: ", "TimeoutExpired: "].map(|it| shown.ends_with(it));
+            ("'", end.or(is_pythons.contains(&true).then_some(command.len())))
+        } else if let Some(command) = after.strip_prefix("failed: ") {
+            let is_nodes = shown.split_whitespace().next_back() == Some("Error:");
+            ("failed: ", is_nodes.then(|| command.find('\n').unwrap_or(command.len())))
+        } else {
+            ("", None)
+        };
+        let command;
+        (command, rest) = after[opening.len()..].split_at(length.unwrap_or(0));
+        shown.extend(["Command ", opening, &without_arguments(command)]);
+    }
+    shown + rest
+}
+
+/// Keeps the program and any URLs, whose secrets can be recognized.
+fn without_arguments(command: &str) -> String {
+    let is_url = |word: &str| {
+        let parts = word.trim_start_matches(QUOTES).split_once("://");
+        parts.is_some_and(|(scheme, _)| scheme.chars().all(|it| it.is_alphanumeric() || it == '+'))
+    };
+    // A shell command can start with a variable instead of the program.
+    let is_shown = |n, word: &str| (n == 0 && !word.contains('=')) || is_url(word);
+    let words = command.split_whitespace().enumerate();
     let mut words: Vec<_> =
-        words.map(|(n, word)| if n == 0 || word.contains("://") { word } else { HIDDEN }).collect();
+        words.map(|(n, word)| if is_shown(n, word) { word } else { HIDDEN }).collect();
     words.dedup();
-    words.join(" ") + rest
+    words.join(" ")
 }
 
 /// Hides a URL's password if it contains spaces, and so isn't part of one word.
@@ -276,7 +293,7 @@ fn without_query_values(word: &str) -> String {
 mod tests {
     use super::*;
 
-    const SECRETS: [(&str, &str); 47] = [
+    const SECRETS: [(&str, &str); 49] = [
         ("['psql', 'postgres://app:ZZZ@db']' failed", "['psql', 'postgres://app:***@db']' failed"),
         ("--dbname=postgres://app:ZZZ@db/x", "--dbname=postgres://app:***@db/x"),
         ("postgres://app:Z?Z=Z@db down", "postgres://app:***@db down"),
@@ -304,10 +321,17 @@ mod tests {
         (r"'password=\'Z Z\'' failed", "'password=*** failed"),
         ("password='Z Z\nnext", "password=***\nnext"),
         (
-            "Command '['sync', 'ZZZ', '-k', 'ZZZ']' returned non-zero exit status 1.",
-            "Command '['sync', ***' returned non-zero exit status 1.",
+            "CalledProcessError: Command '['sync', 'ZZZ', '--password', 'ZZZ']' returned non-zero",
+            "CalledProcessError: Command '['sync', ***' returned non-zero",
         ),
-        ("Command 'sync ZZZ' timed out after 5 s", "Command 'sync ***' timed out after 5 s"),
+        (
+            "TimeoutExpired: Command 'sync\tZZZ\nZZZ' timed out after 5 s",
+            "TimeoutExpired: Command 'sync ***' timed out after 5 s",
+        ),
+        (
+            "CalledProcessError: Command 'KEY=ZZZ sync' died with 9",
+            "CalledProcessError: Command '***' died with 9",
+        ),
         (
             "Error: Command failed: sync ZZZ\nno such user",
             "Error: Command failed: sync ***\nno such user",
@@ -315,6 +339,10 @@ mod tests {
         (
             "Error: Command failed: sync ZZZ redis://:Z@h Z",
             "Error: Command failed: sync *** redis://:***@h ***",
+        ),
+        (
+            "Error: Command failed: sync {\"a\":\"Z\",\"b\":\"http://h\"}",
+            "Error: Command failed: sync ***",
         ),
         ("PGPASSWORD=ZZZ psql", "PGPASSWORD=*** psql"),
         ("['x', '--password', 'Z Z', 'db']", "['x', '--password', *** 'db']"),
@@ -358,7 +386,8 @@ mod tests {
             "expected a=1, but got a = 2; is it set? mail ops@example.com",
             "add `?spill=always` to the URL",
             "password=",
-            "Command 'sync' not found in the registry",
+            "Command 'git push' failed with exit code 128: remote rejected",
+            "RuntimeError: Command failed: connection refused",
             "cannot open /srv/order_processing_service.toml for https://order-processing-service/v1",
             "cannot read the password: not found; token=17 is stale",
             "psql -p 5432 --no-password -U app",

@@ -95,7 +95,6 @@ class Lease(LoopLease):
     async def __aexit__(
         self, _type: object, error: BaseException | None, _traceback: object
     ) -> None:
-        self._session.keep_for_threads(self, error)
         try:
             await self.release()
         except LeaseLost:
@@ -103,7 +102,7 @@ class Lease(LoopLease):
                 raise
 
     async def to_thread(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Like `asyncio.to_thread`, but the lease outlasts the thread even if you stop waiting.
+        """Like `asyncio.to_thread`, but the node keeps the lease until the thread has finished.
 
         Canceling the task doesn't stop a thread, which could otherwise overlap the next holder.
         """

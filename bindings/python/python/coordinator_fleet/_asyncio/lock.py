@@ -77,7 +77,6 @@ class Lock(BaseLock[LoopSession, Lease], Generic[HeldT]):
             return
         scope, lease._scope = lease._scope, None
         is_canceled_by_loss = scope and scope.exit() and isinstance(error, asyncio.CancelledError)
-        lease._session.keep_for_threads(lease, error)
         try:
             releasing = lease._start_release()
             # Don't delay a cancellation. A coroutine that is being destroyed can't wait at all.

@@ -19,7 +19,6 @@ from .._core.protocol import Fields
 from .._core.session import Callback, Service, Session
 from .._core.threads import closing_connections, spawn
 from .._native import Bridge
-from .abandoned_threads import abandoned_by
 from .cancellation import CancelScope
 from .failed_handlers import with_original_error
 from .reader import Reader
@@ -146,17 +145,12 @@ class LoopSession(Session):
                 complete = partial(result.set_exception, error)
             else:
                 complete = partial(result.set_result, value)
-            self._report_thread_done(lease, complete)
+            with suppress(RuntimeError):  # The loop has closed.
+                self.loop.call_soon_threadsafe(self._on_thread_done, lease, complete)
 
         spawn(lease.key, call)
         lease._threads += 1
         return await asyncio.wrap_future(result)
-
-    def keep_for_threads(self, lease: LoopLease, error: BaseException | None) -> None:
-        """Postpone the lease's release until the threads that `error` has abandoned return."""
-        for job in abandoned_by(error):
-            lease._threads += 1
-            job.add_done_callback(lambda _: self._report_thread_done(lease, lambda: None))
 
     def finish(self, lease: Any, error: BaseException | None = None) -> None:
         """Finish the work once its threads have finished too."""
@@ -175,10 +169,6 @@ class LoopSession(Session):
         if running_loop() is self.loop:
             self.dispatch()
 
-    def _report_thread_done(self, lease: LoopLease, complete: Callable[[], None]) -> None:
-        with suppress(RuntimeError):  # The loop has closed.
-            self.loop.call_soon_threadsafe(self._on_thread_done, lease, complete)
-
     def _on_thread_done(self, lease: LoopLease, complete: Callable[[], None]) -> None:
         lease._threads -= 1
         complete()
@@ -192,11 +182,7 @@ class LoopSession(Session):
         task.add_done_callback(partial(self._on_work_done, lease))
 
     async def _work(self, service: Service, lease: LoopLease) -> None:
-        try:
-            await self.call_work(service, lease)
-        except BaseException as error:
-            self.keep_for_threads(lease, error)
-            raise
+        await self.call_work(service, lease)
         has_seen_loss = lease._scope is not None and lease._scope.is_canceled
         if not has_seen_loss and self.keeps_leading(lease):
             with suppress(Closed):

@@ -1,8 +1,7 @@
-"""Finds the `ThreadPoolExecutor` jobs that outlive the work that submitted them.
+"""Finds the `ThreadPoolExecutor` jobs that could write after a failed handler's rollback (C8).
 
-They could write after a failed handler's rollback (C8). A job inherits nothing from the thread that
-submits it, and a later statement from its thread could belong to another batch. A job therefore
-counts as the handler's if it was given the connection.
+A job inherits nothing from the thread that submits it, and a later statement from its thread could
+belong to another batch. A job therefore counts as the handler's if it was given the connection.
 """
 
 from __future__ import annotations
@@ -35,16 +34,6 @@ def wait_or_close(connection: object) -> None:
 
 def unfinished(connection: object) -> list[futures.Future[Any]]:
     """Return the queued and running jobs that were given `connection`, except the caller's own."""
-    return [it.future for it in _jobs() if _was_given(it, connection) and not it.future.done()]
-
-
-def calling(function: object) -> list[futures.Future[Any]]:
-    """Return the queued and running jobs that were submitted as a call to `function`."""
-    return [it.future for it in _jobs() if _call_of(it)[0] is function and not it.future.done()]
-
-
-def _jobs() -> list[Any]:
-    """Return the jobs of every executor, except the caller's own."""
     module = sys.modules.get("concurrent.futures.thread")
     if module is None or not module._threads_queues:
         return []
@@ -52,20 +41,16 @@ def _jobs() -> list[Any]:
     stack = traceback.walk_stack(sys._getframe())
     own = [frame.f_locals.get("self") for frame, _ in stack if frame.f_code is kind.run.__code__]
     # An executor doesn't list its running jobs, but every instance refers to its class.
-    return [it for it in gc.get_referrers(kind) if type(it) is kind and it not in own]
+    jobs = [it for it in gc.get_referrers(kind) if type(it) is kind and it not in own]
+    return [it.future for it in jobs if _was_given(it, connection) and not it.future.done()]
 
 
-def _call_of(job: Any) -> tuple[object, tuple[object, ...], dict[str, object]]:
+def _was_given(job: Any, connection: object) -> bool:
     try:
         # Python 3.14 keeps the three parts together.
         function, args, kwargs = getattr(job, "task", None) or (job.fn, job.args, job.kwargs)
     except (AttributeError, TypeError, ValueError):
-        return None, (), {}  # it's still being constructed, or it runs in another interpreter
-    return function, args, kwargs
-
-
-def _was_given(job: Any, connection: object) -> bool:
-    function, args, kwargs = _call_of(job)
+        return False  # it's still being constructed, or it runs in another interpreter
     pending, seen = [function, *args, *kwargs.values()], {}
     while pending:
         value = pending.pop()
