@@ -185,6 +185,66 @@ async def test_a_lock_is_released_only_after_its_thread_returns(node, hang, is_p
     await (await soon(node.lock("a").acquire())).release()
 
 
+async def test_a_release_after_a_cancellation_waits_for_every_gathered_thread(node, hang):
+    first, started = threading.Event(), threading.Semaphore(0)
+
+    def wait(event):
+        started.release()
+        event.wait(DEADLINE)
+
+    async def hold():
+        try:
+            await asyncio.gather(asyncio.to_thread(wait, first), asyncio.to_thread(wait, hang))
+        finally:
+            await held.release()
+
+    held = await node.lock("a").acquire()
+    task = asyncio.create_task(hold())
+    for _ in range(2):
+        await until(lambda: started.acquire(blocking=False))
+    task.cancel()
+    await asyncio.wait([task])
+    first.set()
+    await until(lambda: held._threads < 2)
+    async with node.try_lock("a") as rival:
+        assert rival is None
+    hang.set()
+    await (await soon(node.lock("a").acquire())).release()
+
+
+async def test_a_failed_block_does_not_wait_for_a_background_tasks_thread(node, hang):
+    started = threading.Event()
+    with pytest.raises(KeyError):
+        async with node.lock("a"):
+            task = asyncio.create_task(asyncio.to_thread(lambda: started.set() or hang.wait()))
+            await until(started.is_set)
+            raise KeyError
+    async with node.try_lock("a") as held:
+        assert held
+    hang.set()
+    await task
+
+
+async def test_a_lock_does_not_wait_for_a_thread_that_was_abandoned_before_it(node, hang):
+    started = threading.Event()
+
+    async def clean_up_after_cancellation():
+        try:
+            await asyncio.to_thread(lambda: started.set() or hang.wait())
+        except asyncio.CancelledError:
+            async with node.lock("a"):
+                raise KeyError from None
+
+    task = asyncio.create_task(clean_up_after_cancellation())
+    await until(started.is_set)
+    task.cancel()
+    with pytest.raises(KeyError):
+        await task
+    async with node.try_lock("a") as held:
+        assert held
+    hang.set()
+
+
 def test_a_named_member_that_cannot_close_gives_up_its_other_shards(member, hang):
     old, new, owners = member(member="old"), member(member="new"), {}
     old.election("leader")(lambda term: owners.update(leader=old) or hang.wait())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import AsyncIterable, AsyncIterator, Callable
 from contextlib import suppress
 from functools import partial
@@ -102,7 +103,7 @@ class Lease(LoopLease):
                 raise
 
     async def to_thread(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Like `asyncio.to_thread`, but the node keeps the lease until the thread has finished.
+        """Like `asyncio.to_thread`, but the lease outlasts the thread even if you stop waiting.
 
         Canceling the task doesn't stop a thread, which could otherwise overlap the next holder.
         """
@@ -121,6 +122,9 @@ class Lease(LoopLease):
         await self._fence(connection, "fence")
 
     def _start_release(self) -> Operation:
+        # Work that ends normally has chosen to leave a thread behind, which may never return.
+        if sys.exc_info()[1] is not None:
+            self._session.keep_for_threads(self)
         if not self._threads:
             return super()._start_release()
         self._session.finish(self)

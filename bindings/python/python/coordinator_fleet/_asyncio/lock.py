@@ -12,6 +12,7 @@ from .._core.errors import Closed, CoordinatorError
 from .._core.functions import check_has_run
 from .._core.lock_state import BaseLock
 from .._core.with_statement import WatchedMethod, ignores_outcome, take_lookup
+from .abandoned_threads import track
 from .cancellation import CancelScope
 from .leases import Lease
 from .session import LoopSession
@@ -44,6 +45,7 @@ class Lock(BaseLock[LoopSession, Lease], Generic[HeldT]):
                 self._reject_unchecked_block()
             if lease := self._open_block(session, acquiring, task, calling_generator()):
                 lease._scope = CancelScope(task)
+                track(lease._handle)
             return cast(HeldT, lease)
         except BaseException:
             session.cancel(acquiring)
@@ -60,7 +62,9 @@ class Lock(BaseLock[LoopSession, Lease], Generic[HeldT]):
         acquiring = session.start(self._handle_request())
         try:
             await session.wait(acquiring)
-            return cast(HeldT, self._open_handle(session, acquiring, _current_task()))
+            if lease := self._open_handle(session, acquiring, _current_task()):
+                track(lease._handle)
+            return cast(HeldT, lease)
         except BaseException:
             session.cancel(acquiring)
             raise

@@ -19,6 +19,7 @@ from .._core.protocol import Fields
 from .._core.session import Callback, Service, Session
 from .._core.threads import closing_connections, spawn
 from .._native import Bridge
+from .abandoned_threads import abandoned_under, track
 from .cancellation import CancelScope
 from .failed_handlers import with_original_error
 from .reader import Reader
@@ -145,12 +146,17 @@ class LoopSession(Session):
                 complete = partial(result.set_exception, error)
             else:
                 complete = partial(result.set_result, value)
-            with suppress(RuntimeError):  # The loop has closed.
-                self.loop.call_soon_threadsafe(self._on_thread_done, lease, complete)
+            self._report_thread_done(lease, complete)
 
         spawn(lease.key, call)
         lease._threads += 1
         return await asyncio.wrap_future(result)
+
+    def keep_for_threads(self, lease: LoopLease) -> None:
+        """Postpone the release until the threads that the interrupted work abandoned return."""
+        for job in abandoned_under(lease._handle):
+            lease._threads += 1
+            job.add_done_callback(lambda _: self._report_thread_done(lease, lambda: None))
 
     def finish(self, lease: Any, error: BaseException | None = None) -> None:
         """Finish the work once its threads have finished too."""
@@ -169,6 +175,10 @@ class LoopSession(Session):
         if running_loop() is self.loop:
             self.dispatch()
 
+    def _report_thread_done(self, lease: LoopLease, complete: Callable[[], None]) -> None:
+        with suppress(RuntimeError):  # The loop has closed.
+            self.loop.call_soon_threadsafe(self._on_thread_done, lease, complete)
+
     def _on_thread_done(self, lease: LoopLease, complete: Callable[[], None]) -> None:
         lease._threads -= 1
         complete()
@@ -182,7 +192,12 @@ class LoopSession(Session):
         task.add_done_callback(partial(self._on_work_done, lease))
 
     async def _work(self, service: Service, lease: LoopLease) -> None:
-        await self.call_work(service, lease)
+        track(lease._handle)
+        try:
+            await self.call_work(service, lease)
+        except BaseException:
+            self.keep_for_threads(lease)
+            raise
         has_seen_loss = lease._scope is not None and lease._scope.is_canceled
         if not has_seen_loss and self.keeps_leading(lease):
             with suppress(Closed):

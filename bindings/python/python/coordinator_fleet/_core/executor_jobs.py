@@ -45,12 +45,18 @@ def unfinished(connection: object) -> list[futures.Future[Any]]:
     return [it.future for it in jobs if _was_given(it, connection) and not it.future.done()]
 
 
-def _was_given(job: Any, connection: object) -> bool:
+def call_of(job: Any) -> tuple[Any, tuple[object, ...], dict[str, object]]:
+    """Return a job's function and its arguments."""
     try:
         # Python 3.14 keeps the three parts together.
         function, args, kwargs = getattr(job, "task", None) or (job.fn, job.args, job.kwargs)
     except (AttributeError, TypeError, ValueError):
-        return False  # it's still being constructed, or it runs in another interpreter
+        return None, (), {}  # it's still being constructed, or it runs in another interpreter
+    return function, args, kwargs
+
+
+def _was_given(job: Any, connection: object) -> bool:
+    function, args, kwargs = call_of(job)
     pending, seen = [function, *args, *kwargs.values()], {}
     while pending:
         value = pending.pop()
