@@ -47,31 +47,34 @@ fn with_parameters(url: &str, parameter: &str, name: &str) -> String {
     format!("{url}{separator}{parameter}={name}&trust_empty_store=true")
 }
 
-/// The process that gets woken starts first, so an old one is already listening during the migration.
+/// The processes that get woken start first, so old ones are already listening during the migration.
 async fn check(store: &str, url: &str, kind: &str, wakes_old: bool) {
     let old = old_client();
     let (version, woken, holder) =
         if wakes_old { ("old", &*old, NEW) } else { ("new", NEW, &*old) };
-    let (mut woken, mut holder) = (start(woken, url, kind).await, start(holder, url, kind).await);
+    let mut waiter = start(woken, url, kind).await;
+    let observer = if kind == "permit" { None } else { Some(start(woken, url, kind).await) };
+    let mut holder = start(holder, url, kind).await;
     let mut delays = Vec::new();
+    // The observer goes first. `released` is printed before the store has the release, so it could
+    // otherwise report the waiter's last term, and be a round behind from then on.
+    if let Some(mut observer) = observer {
+        ask(&mut observer, "watch", "free").await;
+        for _ in 0..ROUNDS {
+            ask(&mut holder, "acquire", "acquired").await;
+            observer.until("held", LONG).await.unwrap();
+            delays.push(release(&mut holder, &mut observer, "free").await);
+        }
+        report(&format!("{store}, {version} {kind} observer"), &mut delays);
+        delays.clear();
+    }
     for _ in 0..ROUNDS {
         ask(&mut holder, "acquire", "acquired").await;
-        ask(&mut woken, "acquire", "waiting").await;
-        delays.push(release(&mut holder, &mut woken, "acquired").await);
-        ask(&mut woken, "release", "released").await;
+        ask(&mut waiter, "acquire", "waiting").await;
+        delays.push(release(&mut holder, &mut waiter, "acquired").await);
+        ask(&mut waiter, "release", "released").await;
     }
     report(&format!("{store}, {version} {kind} waiter"), &mut delays);
-    if kind == "permit" {
-        return;
-    }
-    delays.clear();
-    ask(&mut woken, "watch", "free").await;
-    for _ in 0..ROUNDS {
-        ask(&mut holder, "acquire", "acquired").await;
-        woken.until("held", LONG).await.unwrap();
-        delays.push(release(&mut holder, &mut woken, "free").await);
-    }
-    report(&format!("{store}, {version} {kind} observer"), &mut delays);
 }
 
 async fn start(program: &str, url: &str, kind: &str) -> Program {
